@@ -256,8 +256,6 @@ ROWS = [
     txn("`put_delayed`", f"then: [{{put_delayed: {{stream: {STREAM}, name: {LATER}, {RECORD}}}}}]", WRITE_STREAM),
     txn("`move_delayed`", f"then: [{{move_delayed: {{{DELAYED}, {DUE}}}}}]", WRITE_STREAM),
     txn("`cancel_delayed`", f"then: [{{cancel_delayed: {{{DELAYED}}}}}]", WRITE_STREAM),
-    txn("`put_schedule`", f"then: [{{put_schedule: {{stream: {STREAM}, name: {LATER}, {SCHEDULE}}}}}]", WRITE_STREAM),
-    txn("`delete_schedule`", f"then: [{{delete_schedule: {{stream: {STREAM}, name: {LATER}}}}}]", WRITE_STREAM),
     of_delayed("GET schedules", READ_STREAM, reads=True),
     of_delayed("GET schedules/{name}", READ_STREAM, reads=True),
     of_delayed("PUT schedules/{name}", WRITE_STREAM, body=f"{{{SCHEDULE}}}"),
@@ -265,6 +263,8 @@ ROWS = [
     of_delayed("POST schedules/{name}/resume", WRITE_STREAM),
     of_delayed("POST schedules/{name}/run", READ_STREAM, WRITE_STREAM),
     of_delayed("DELETE schedules/{name}", WRITE_STREAM),
+    txn("`put_schedule`", f"then: [{{put_schedule: {{stream: {STREAM}, name: {LATER}, {SCHEDULE}}}}}]", WRITE_STREAM),
+    txn("`delete_schedule`", f"then: [{{delete_schedule: {{stream: {STREAM}, name: {LATER}}}}}]", WRITE_STREAM),
     # Streams and groups.
     row("GET ~/streams", VISIBLE, filters=True),
     row("GET ~/streams/{stream}", SEE_STREAM),
