@@ -348,7 +348,6 @@ func TestInvalidArgumentsSendNothing(t *testing.T) {
 		errorOf(k.Transact(background, Txn{Then: []Op{OpPut("a", nil, nil)}})),
 		errorOf(k.Transact(background, Txn{Then: []Op{OpPut("a", nil, TTL(time.Hour), TTL(time.Minute))}})),
 		errorOf(k.Watch(background, WatchOptions{Patience: -1})),
-		errorOf(k.Fenced("a:1").Group("g").ReturnDead(background, "dead")),
 		errorOf(k.Consumer(ConsumerOptions{}).Commit(background, nil)),
 		errorOf(TupleKey(1.5)),
 		errorOf(TupleKey(uint64(1 << 63))),

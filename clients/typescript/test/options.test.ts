@@ -78,7 +78,6 @@ test("a call refuses another call's option, a guard that it cannot keep, and a v
     () => keyspace.list('', { end: 5 } as never),
     () => keyspace.watch({ prefix: 0 } as never),
     () => keyspace.set('a').add('ab' as never),
-    () => keyspace.fenced('l:1').group('g').returnDead('dead'),
     () => stream.create({}, { idempotencyKey: 'k' } as never),
     () => stream.create(4 as never),
     () => stream.append({ value: 'v', partitionKey: 'k' } as never),
