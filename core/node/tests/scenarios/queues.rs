@@ -8,7 +8,7 @@ use std::{
 };
 
 use keyspace::{Command, Outcome, QueryAnswer, Txn, TxnOp};
-use node::{CatalogOp, Op, ReplyBody};
+use node::{CatalogOp, Op, ReplyBody, Request};
 use stream::{
     Answer, Bounds, Change, ChangeResult, Cleanup, Fetch, FetchResults, JobAction, JobHolder, JobToken,
     NewRecord, Query, ReclaimStep, Refusal, Stream, TxnStep,
@@ -77,7 +77,9 @@ impl Shop {
 
     fn call(&self, op: Op) -> Result<ReplyBody, Problem> {
         let mut cluster = self.cluster.borrow_mut();
-        let token = cluster.ask_keyspace(NodeId(0), KEYSPACE, op, 5_000);
+        let mut request = Request::new(KEYSPACE, op);
+        request.options.may_cross = true;
+        let token = cluster.ask_request(NodeId(0), request, 5_000);
         cluster.run_until("the response", |cluster| cluster.answer(NodeId(0), token).is_some());
         cluster.answer(NodeId(0), token).unwrap().clone().map(|reply| reply.body)
     }

@@ -201,6 +201,12 @@ fn take(max: u64, bounds: Option<(u64, Vec<(u32, stream::Bounds)>)>) -> Change {
 }
 
 impl Shop {
+    fn with_workers(shards: u32) -> Shop {
+        let mut shop = Shop::with_shards(shards);
+        shop.change(Change::Declare { group: "g".into(), streams: vec!["s".into()] }).expect("it is kept");
+        shop
+    }
+
     /// The running jobs of a partition, each range with its token.
     fn running(&mut self, partition: u32) -> Vec<(std::ops::Range<u64>, u64)> {
         let query =
@@ -226,7 +232,7 @@ impl Shop {
 
 #[test]
 fn unconfirmed_takes_choose_the_same_jobs_which_then_follow_their_records() {
-    let mut shop = Shop::with_shards(1);
+    let mut shop = Shop::with_workers(1);
     shop.change(append(0)).expect("it is kept");
     shop.leave_unconfirmed([take(9, None), append(0), take(9, None)].map(change));
     let jump = shop.recover();
@@ -237,7 +243,7 @@ fn unconfirmed_takes_choose_the_same_jobs_which_then_follow_their_records() {
 
 #[test]
 fn a_kept_take_of_a_lost_record_finishes_nothing() {
-    let mut shop = Shop::with_shards(3);
+    let mut shop = Shop::with_workers(3);
     let partition =
         (0..3).find(|at| stream::shard_of(shop.stream_id, *at, shop.shards) == 1).expect("it has one");
     shop.change(append(partition)).expect("it is kept");

@@ -48,7 +48,9 @@ fn writes_that_free_space_have_a_reserve() {
     cluster.call(leader, Op::Catalog(alter)).expect("a contract is changed");
     let token =
         cluster.ask_keyspace(leader, "new", Op::Catalog(CatalogOp::Create(Contract::default())), 5_000);
-    refused(cluster.answer(leader, token).expect("it is known at once").clone());
+    // A creation first reads the revisions of deleted keyspaces.
+    cluster.run_ms(100);
+    refused(cluster.answer(leader, token).expect("it does not wait for room").clone());
     cluster.call(leader, get("c")).expect("reads go on");
 
     (0..3).for_each(|node| cluster.disk_free(NodeId(node), MIB));
