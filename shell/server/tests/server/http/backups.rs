@@ -115,7 +115,9 @@ async fn records_with_numbers_that_no_shard_can_continue_are_refused() {
     let head = Section::of(Kind::Shard, &Shard { revision: 5_000_000_000, ..Shard::default() });
     assert_eq!(send_section(head).await.status(), StatusCode::OK);
 
-    for (revision, version) in [(6_000_000_003, 1), (1, u64::MAX)] {
+    // The shard continues from the time in microseconds.
+    let in_an_hour_us = std::time::UNIX_EPOCH.elapsed().unwrap().as_micros() as u64 + 3_600_000_000;
+    for (revision, version) in [(in_an_hour_us, 1), (1, u64::MAX)] {
         let refused = problem(send_section(rows(revision, version)).await, 400, "INVALID_ARGUMENT").await;
         let number = revision.max(version).to_string();
         assert!(refused["detail"].as_str().unwrap().contains(&number), "{refused}");
