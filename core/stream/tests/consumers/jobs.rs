@@ -108,6 +108,18 @@ fn a_hole_among_the_new_jobs_keeps_the_turns_of_the_others() {
 }
 
 #[test]
+fn the_cancellation_of_a_new_job_keeps_the_turns_of_the_jobs_before_it() {
+    let replica = with_jobs(4, Contract::default());
+    let first = take(&replica, 1);
+    replica.pass(1_000);
+    report(&replica, &first, &JobAction::Release);
+    replica.pass(1_000);
+    let cancel = JobChange::Cancel { at: at(), stream_id: first[0].stream_id, offset: 3 };
+    replica.change(Change::Jobs { group: "g".into(), change: cancel });
+    assert_eq!(offsets(&take(&replica, 9)), [1, 2, 0]);
+}
+
+#[test]
 fn jobs_that_reach_no_worker_keep_their_place_in_front() {
     let replica = with_jobs(6, Contract::default());
     replica.pass(1_000);

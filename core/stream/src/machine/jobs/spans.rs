@@ -128,7 +128,11 @@ impl Machine<'_> {
         {
             self.cut(queue, span, offsets.clone());
         }
-        self.add_span(queue, &JobSpan::untaken(queue.next..offsets.start, self.head.clock_ms));
+        if queue.next < offsets.start {
+            // The new jobs before these offsets keep the turn of the first of them.
+            let due_ms = self.first_arrival(queue)?.map_or(self.head.clock_ms, |arrival| arrival.due_ms);
+            self.add_span(queue, &JobSpan::untaken(queue.next..offsets.start, due_ms));
+        }
         queue.next = queue.next.max(offsets.end);
         Ok(())
     }
