@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::time::{sleep, timeout};
 use types::{ErrorCode, Problem, Receipt};
 
-use super::{HttpProblem, params, receipt};
+use super::{HttpProblem, RequestState, params, receipt, wait};
 
 /// Header with the id of the last event that the client received.
 pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -50,14 +50,19 @@ pub(super) struct EventStream {
 
 impl EventStream {
     /// Prepares a stream about one shard, or about all. It fails if such a shard has no leader and cannot degrade. That
-    /// error and the notices reveal the keyspace's state, so the caller's permission must have been checked.
+    /// error and the notices reveal the keyspace's state, so the caller's permission must have been checked. It
+    /// also fails while no request may wait.
     pub(super) fn open(
+        state: &RequestState,
         node: &NodeHandle,
         keyspace: &str,
         shard: Option<u32>,
         stopped: Stopped,
         duration: Option<Duration>,
     ) -> Result<EventStream, Problem> {
+        if !wait::is_allowed(state) {
+            return Err(wait::refusal());
+        }
         let notices =
             Notices { node: node.clone(), keyspace: keyspace.to_owned(), shard, stopped, is_degraded: false };
         if node.lacks_leader(keyspace, shard) && notices.degrade_after().is_none() {

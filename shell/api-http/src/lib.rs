@@ -65,6 +65,7 @@ mod top;
 mod txn;
 mod upgrade;
 mod values;
+mod wait;
 mod watch;
 
 use std::sync::Arc;

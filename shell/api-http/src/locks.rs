@@ -16,12 +16,12 @@ use node::{Acquire, HeldLock, LockLease, Op, Options, Reply, ReplyBody, Request,
 use quorate_api::locks::{LockAcquire, LockGrant, LockHolder, LockReleased, LockState, Proclaim, Proclaimed};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, Problem, Receipt, limits::VALUE_BYTES_MAX};
+use types::{ErrorCode, Problem, Receipt, contract::Read, limits::VALUE_BYTES_MAX};
 
 use super::{
     HttpProblem, RequestState, body, fence, idempotency, keys,
     leases::{self, document, parsed},
-    options, params, path, receipt,
+    options, params, path, receipt, wait,
 };
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
@@ -156,6 +156,9 @@ async fn acquire(
         }
     };
     let value = value_of(value, value_base64)?;
+    if !wait::is_allowed(&state) {
+        refuse_held(&state, &keyspace, &name, &under, deadline).await?;
+    }
     let acquire = Acquire { name: name.clone(), under, value, keep_place };
     let left = deadline.saturating_duration_since(Instant::now());
     let request = Request { keyspace, op: Op::Acquire(acquire), options };
@@ -174,6 +177,29 @@ async fn acquire(
     let grant =
         LockGrant { name: path::encode(&name), lease, token, fence, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, grant, &receipt))
+}
+
+/// Fails if the request would wait for another holder. A waiter that has kept its place still gets its turn.
+async fn refuse_held(
+    state: &RequestState,
+    keyspace: &str,
+    name: &[u8],
+    under: &LockLease,
+    deadline: Instant,
+) -> Result<(), Problem> {
+    let node = as_candidate(state, keyspace, name)?;
+    let options = Options { read: Some(Read::Strong), may_cross: true, ..Options::default() };
+    let scope = Scope::new(keyspace, deadline.saturating_duration_since(Instant::now())).with(options);
+    let query = LeaseQuery::Lock { name: name.to_vec(), wait: LockWait::No };
+    let (lock, _) = node.lock_state(scope, query).await?;
+    let is_held = lock.holder.is_some_and(|holder| *under != LockLease::Lease(holder.lease));
+    if is_held { Err(wait::refusal()) } else { Ok(()) }
+}
+
+/// A handle whose requests need only the permission to acquire this lock.
+fn as_candidate(state: &RequestState, keyspace: &str, name: &[u8]) -> Result<NodeHandle, Problem> {
+    let (keyspace, span) = (keyspace.to_owned().into(), Span::Prefix([name, b"/"].concat().into()));
+    Ok(state.node()?.under(vec![Need::Named { action: Action::Write, keyspace, kind: Kind::Keys, span }]))
 }
 
 /// `GET /v1/keyspaces/{keyspace}/locks/{name}`.
@@ -227,12 +253,20 @@ async fn look(
     uri: &Uri,
     headers: &HeaderMap,
     options: Options,
-    wait: LockWait,
+    wanted: LockWait,
 ) -> Result<Response, HttpProblem> {
     let (keyspace, name) = path::lock(uri)?;
-    let query = LeaseQuery::Lock { name: name.clone(), wait };
+    let may_wait = wait::is_allowed(state);
+    let known = match wanted {
+        LockWait::Change { token, mod_revision } if !may_wait => Some((token, mod_revision)),
+        _ => None,
+    };
+    let query = LeaseQuery::Lock { name: name.clone(), wait: if may_wait { wanted } else { LockWait::No } };
     let (node, scope) = (state.node()?, Scope::new(keyspace, params::time_limit(headers)?).with(options));
     let (gateway::LockState { holder, waiters, .. }, receipt) = node.lock_state(scope, query).await?;
+    if known == Some(holder.as_ref().map_or((0, 0), |holder| (holder.token, holder.mod_revision))) {
+        return Err(wait::refusal().into());
+    }
     let holder = holder.map(|holder| LockHolder {
         lease: leases::in_body(holder.lease),
         token: holder.token,
@@ -255,10 +289,7 @@ async fn release(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Re
     query.end("lease, token, ack")?;
     let txn = leave(&name, lease, token);
     // The transaction compares the holder's key, but a client that may acquire a lock must be able to release it.
-    let span = Span::Prefix([name.as_slice(), b"/"].concat().into());
-    let need =
-        Need::Named { action: Action::Write, keyspace: keyspace.clone().into(), kind: Kind::Keys, span };
-    let node = state.node()?.under(vec![need]);
+    let node = as_candidate(&state, &keyspace, &name)?;
     let (released, _, receipt) = run(&node, &headers, keyspace, txn, options).await?;
     let body = LockReleased { name: path::encode(&name), released, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))

@@ -144,8 +144,8 @@ async fn watch(
         }
     };
     let mut watching = MergedWatch::begin(node.watch_many(), &permitted, &starts, merges)?;
-    let stream =
-        EventStream::open(&node, keyspace, starts[0].0.filter(|_| starts.len() == 1), stopped, duration)?;
+    let only_shard = starts[0].0.filter(|_| starts.len() == 1);
+    let stream = EventStream::open(&state, &node, keyspace, only_shard, stopped, duration)?;
     // Without a first event, a replica has to catch up.
     let first = timeout(BEGIN_TIMEOUT, watching.next_frame()).await.ok().transpose()?;
     if contract.zip(node.contract(keyspace)).is_some_and(|(before, now)| before.sharding() != now.sharding())

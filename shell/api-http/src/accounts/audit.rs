@@ -22,6 +22,7 @@ use crate::{
         parameters::{DEADLINE, READ, SESSION},
     },
     streams::read::{self, FROM, MAX, Start, WAIT_MS},
+    wait::Wait,
 };
 
 /// Longest wait for a log that does not exist yet. The client's next request looks again.
@@ -47,13 +48,20 @@ async fn get(
 ) -> Result<Json<AuditPage>, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let start = query.bytes("from").map_or(Ok(Start::Earliest), |text| read::start(&text))?;
-    let wanted = read::wanted(query.known("max")?, query.known("wait_ms")?)?;
+    let mut wanted = read::wanted(query.known("max")?, query.known("wait_ms")?)?;
+    let wait = Wait::of(&state, wanted.wait_ms);
+    wanted.wait_ms = wait.ms;
     let options = options::of_read(&mut query, &headers)?;
     query.end("from, max, wait_ms, read")?;
     let deadline = Instant::now() + params::time_limit(&headers)? + Duration::from_millis(wanted.wait_ms);
     let mut stopped = Stopped::of(&extensions);
     tokio::select! {
-        page = page(&state, options, start, wanted, deadline) => Ok(Json(page?)),
+        page = page(&state, options, start, wanted, deadline) => {
+            let page = page?;
+            // The retry of a read from the end would miss the records in between.
+            wait.check(page.records.is_empty() && start != Start::Latest)?;
+            Ok(Json(page))
+        }
         () = stopped.wait() => {
             let next_step = "ask another node of the cluster";
             Err(Problem::not_applied(ErrorCode::Unavailable, "the node is stopping", next_step).into())

@@ -70,8 +70,8 @@ async fn watch(
         cursor = Cursor::parse(resumed, shards)?;
     }
     let after = resumed.or(after.as_deref());
-    let stream =
-        EventStream::open(&call.node, &call.keyspace, None, stopped, duration)?.until(call.node.lost(needs));
+    let stream = EventStream::open(&state, &call.node, &call.keyspace, None, stopped, duration)?
+        .until(call.node.lost(needs));
     let mut receipts = Vec::new();
     for (shard, position) in (0..).zip(&mut cursor.0) {
         let (_, last, receipt) = page(&call, shard, u64::MAX).await?;

@@ -241,7 +241,14 @@ impl Call {
             1 => 0,
             shards => self.stream().await?.shard_of(partition, shards),
         };
-        Ok(EventStream::open(&node, &self.keyspace, Some(shard), self.stopped.clone(), duration)?)
+        Ok(EventStream::open(
+            &self.state,
+            &node,
+            &self.keyspace,
+            Some(shard),
+            self.stopped.clone(),
+            duration,
+        )?)
     }
 
     /// The stream in the path. Other shards are asked only if shard 0 has stopped, and no held partition delays it.

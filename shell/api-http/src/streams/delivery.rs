@@ -19,13 +19,12 @@ use super::{
     json::{confirmed, page_position, records, respond_at, unknown_position},
     partial::{self, PARTIAL},
     read,
-    wait::Wait,
 };
 use crate::route::{
     Content, Parameter, Route, WRITE_ERRORS,
     parameters::{ACK, DEADLINE, KEYSPACE, SESSION},
 };
-use crate::{HttpProblem, RequestState, txn::invalid_field};
+use crate::{HttpProblem, RequestState, txn::invalid_field, wait::Wait};
 
 const REPEATED_HEADER: &str = "Quorate-Repeated";
 const REPEATED: Parameter = Parameter::header(

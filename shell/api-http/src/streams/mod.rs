@@ -12,7 +12,6 @@ mod json;
 mod partial;
 pub(crate) mod read;
 mod schedules;
-mod wait;
 
 use serde_json::json;
 use stream::limits;

@@ -19,7 +19,6 @@ use super::{
     call::WithQuery,
     json::{page_position, records, respond_at},
     reading,
-    wait::Wait,
 };
 use crate::receipt;
 use crate::route::{
@@ -30,6 +29,7 @@ use crate::{
     HttpProblem, RequestState,
     events::{self, LAST_EVENT_ID, frame},
     params,
+    wait::Wait,
 };
 
 /// Size at which a page ends, in decoded bytes.

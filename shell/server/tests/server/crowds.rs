@@ -1,4 +1,4 @@
-//! Many idle workers, and many queues, at one node.
+//! Many waiting clients, and many queues, at one node.
 
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
@@ -72,6 +72,59 @@ async fn with_scarce_connections_a_request_gets_what_is_ready_but_does_not_wait(
             assert!(!is_closed || response.headers()["connection"] == "close");
         }
         send(&node, Method::POST, "streams/s/records", json!("job")).await;
+    }
+    drop(idle);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn watches_leave_connections_to_the_writers() {
+    let (_directory, node) = with_connections(16).await;
+    let mut watches = Vec::new();
+    for _ in 0..20 {
+        watches.push(reqwest::get(node.url(&format!("{KEYSPACE}/watch?prefix=k"))).await.unwrap());
+    }
+    let (mut open, refused): (Vec<_>, Vec<_>) = watches.into_iter().partition(|watch| watch.status() == 200);
+    assert!((1..=12).contains(&open.len()), "{} watches are open", open.len());
+    assert!(refused.iter().all(|watch| watch.status() == 429 && watch.headers()["connection"] == "close"));
+
+    send(&node, Method::PUT, "keys/k", json!("written")).await;
+    for watch in &mut open {
+        let mut text = String::new();
+        while !text.contains("written") {
+            text += &String::from_utf8_lossy(&watch.chunk().await.unwrap().unwrap());
+        }
+    }
+    drop(open);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn with_scarce_connections_a_lock_is_granted_in_its_turn_but_nobody_waits() {
+    let (_directory, node) = with_connections(16).await;
+    let lease = send(&node, Method::POST, "leases", json!({"ttl_ms": 600_000})).await["id"].clone();
+    let held = send(&node, Method::POST, "locks/job", json!({"ttl_ms": 600_000})).await;
+    let queued = || post(&node, "locks/job", json!({"lease": lease, "keep_place": true}));
+    assert_eq!(queued().header("quorate-timeout-ms", "2000").send().await.unwrap().status(), 504);
+    let holder = send(&node, Method::GET, "locks/job", Value::Null).await["holder"].clone();
+    let (token, revision) = (&holder["token"], &holder["mod_revision"]);
+    let election =
+        node.url(&format!("{KEYSPACE}/elections/job?known_token={token}&known_mod_revision={revision}"));
+
+    let mut idle = Vec::new();
+    for _ in 0..12 {
+        idle.push(TcpStream::connect(node.http()).await.unwrap());
+    }
+    let newcomer = |name: &str| post(&node, &format!("locks/{name}"), json!({"ttl_ms": 600_000}));
+    for request in [queued(), newcomer("job"), Client::new().get(&election)] {
+        let response = request.send().await.unwrap();
+        assert_eq!(response.status(), 429, "{}", response.url());
+    }
+    let release = format!("locks/job?lease={}", held["lease"].as_str().unwrap());
+    send(&node, Method::DELETE, &release, Value::Null).await;
+    for request in [queued(), newcomer("free"), Client::new().get(&election)] {
+        let response = request.send().await.unwrap();
+        assert_eq!(response.status(), 200, "{}", response.url());
     }
     drop(idle);
     node.stop().await;

@@ -24,8 +24,9 @@ use crate::{
         Content, Route, WRITE_ERRORS,
         parameters::{ACK, DEADLINE, KEYSPACE, SESSION},
     },
-    streams::{CHANGE_ERRORS, GROUP, call::Call, partial, wait::Wait},
+    streams::{CHANGE_ERRORS, GROUP, call::Call, partial},
     txn::{self, invalid_field},
+    wait::Wait,
 };
 
 /// Largest request, in bytes: the most results, each with an error of some pages.
