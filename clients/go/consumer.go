@@ -85,7 +85,7 @@ func (c *Consumer) poll(ctx context.Context, wait, timeout time.Duration) (deliv
 		"lease_ms": cmp.Or(o.Lease, 30*time.Second).Milliseconds(), "wait_ms": wait.Milliseconds(),
 	}
 	for {
-		r := c.keyspace.unfenced().request(idempotent, "POST", "groups", o.Group, "poll").json(body).waiting(wait)
+		r := c.keyspace.request(idempotent, "POST", "groups", o.Group, "poll").json(body).waiting(wait)
 		r.timeout = timeout
 		var wire struct {
 			Delivery

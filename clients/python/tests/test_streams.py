@@ -221,6 +221,15 @@ def test_a_former_lock_holder_cannot_append(keyspace: Keyspace) -> None:
         fenced.append("late")
 
 
+def test_a_former_lock_holder_takes_no_records(keyspace: Keyspace) -> None:
+    jobs(keyspace, "a", delivery="at_most_once")
+    with keyspace.lock("reader") as lock:
+        late = worker(lock.keyspace)
+    with pytest.raises(FencedError):
+        late.poll()
+    delivered(worker(keyspace), "a")
+
+
 def test_a_recreated_stream_rejects_an_old_delivery(keyspace: Keyspace) -> None:
     stream, consumer = jobs(keyspace, "old", delivery="exactly_once"), worker(keyspace)
     old = delivered(consumer, "old")

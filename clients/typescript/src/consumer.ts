@@ -102,7 +102,7 @@ export class Consumer {
       takes: ['waitMs'],
     } as const;
     for (;;) {
-      const { json, receipt } = await this.channel.withFence(undefined).send<WireDelivery>(request, options);
+      const { json, receipt } = await this.channel.send<WireDelivery>(request, options);
       if (json.records.length > 0) return decodeDelivery(group, stream, json, receipt);
       if (!json.more) return undefined;
     }

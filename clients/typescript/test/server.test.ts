@@ -200,6 +200,9 @@ check('a holder learns that its lock was deleted, and is fenced', async (keyspac
   assert.equal(await keyspace.tryLock('job', { ttlMs }), undefined);
   await Promise.all([once(lock.signal, 'abort'), keyspace.transact({ then: [txn.delete({ prefix: 'job/' })] })]);
   await assert.rejects(lock.keyspace.put('a', '1'), { code: 'FENCED' });
+  await keyspace.stream('s').create({ delivery: 'at_most_once' });
+  await keyspace.stream('s').append('a');
+  await assert.rejects(lock.keyspace.consumer({ group: 'g', stream: 's' }).poll(), { code: 'FENCED' });
   await assert.rejects(lock.keyspace.lease(), { code: 'FENCED' });
   await assert.rejects(lock.keyspace.lock('inner'), { code: 'INVALID_ARGUMENT' });
   await assert.rejects(lock.release(), { code: 'LEASE_NOT_FOUND' });

@@ -141,6 +141,11 @@ impl Call {
         Ok(self.streams_of(self.state.node()?))
     }
 
+    /// Like [`Call::streams`], with the request's fence on each command.
+    pub(super) fn fenced_streams(&self) -> Result<NodeStreams, Problem> {
+        Ok(self.streams()?.fenced(self.options.fence.clone()))
+    }
+
     /// Like [`Call::streams`], for a list of names. A backup names what it omits, so its list is complete.
     pub(super) fn listing(&self) -> Result<NodeStreams, Problem> {
         let (node, need) = (self.state.node()?, Need::Copy(self.keyspace.clone().into()));

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::route::{
     Content, Parameter, Route, WRITE_ERRORS,
-    parameters::{ACK, DEADLINE, KEYSPACE, SESSION},
+    parameters::{ACK, DEADLINE, FENCE, KEYSPACE, SESSION},
 };
 use crate::{HttpProblem, RequestState, txn::invalid_field, wait::Wait};
 
@@ -44,7 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
         these records for redelivery. The request can also renew the consumer's lease on the partition";
     let commit = Route::new(Method::POST, path, commit, "commitGroup", summary);
     vec![
-        poll.parameters(&[KEYSPACE, GROUP, ACK, SESSION, DEADLINE, REPEATED, PARTIAL])
+        poll.parameters(&[KEYSPACE, GROUP, ACK, SESSION, FENCE, DEADLINE, REPEATED, PARTIAL])
             .body(Content::json::<PollRequest>(""))
             .response(200, Content::json::<PollResponse>(polled))
             .errors(WRITE_ERRORS)
@@ -68,7 +68,7 @@ async fn poll(state: RequestState, call: Call, body: Body) -> Result<Response, H
     let is_repeated = call.headers().get(REPEATED_HEADER).is_some_and(|value| value == "true");
     let call = call.strong().waiting(wanted.wait_ms);
     let (access, poll) = (
-        call.streams()?.partial(true),
+        call.fenced_streams()?.partial(true),
         Poll { group: call.name(), stream, member, lease_ms, wanted, is_repeated },
     );
     let PollResult { delivery, claim, more, skipped } = tokio::select! {

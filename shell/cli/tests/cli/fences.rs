@@ -32,6 +32,7 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
         "stream create s",
         "stream create lossy --delivery at_most_once",
         "stream put s one",
+        "stream put lossy parcel",
         "stream reset old s --to earliest",
         "lease grant --id 7 --ttl-ms 600000",
         "keyspace create other",
@@ -43,6 +44,7 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
         "stream alter s --retention-s 1",
         "stream trim s --before 1",
         "stream read s --group old",
+        "stream read lossy --group g",
         "stream reset old s --to latest",
         "stream delete-group old --yes",
         "stream delete s --yes",
@@ -53,7 +55,6 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
     let refused = [
         "lock inner -- true",
         "stream protect s",
-        "stream read lossy --group g",
         "keyspace delete other --yes",
         "apply none.toml",
         "user remove ann",
@@ -67,8 +68,9 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
     }
     let (_holder, _) = locked(&cluster, "echo $QUORATE_FENCE > fence; echo held; read line").await;
     let fence = std::fs::read_to_string(cluster.path("fence")).unwrap();
-    // The failed commit has left the partition leased, so the group's commands are left out.
-    for line in fenced.iter().filter(|line| !line.contains(" old")) {
+    // The stale poll has not committed the record.
+    assert!(cluster.run(0, "stream read lossy --group g --values").await.contains("parcel"));
+    for line in fenced {
         assert_eq!(exit_code_under(&cluster, fence.trim(), line).await, Some(0), "{line}");
     }
 }

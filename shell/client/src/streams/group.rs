@@ -129,11 +129,10 @@ impl Group {
         self.keyspace.post(&self.path("/commit"), &document, answers::json)
     }
 
-    /// The request of a poll. The member's name makes it repeatable without an idempotency key. A lock's fence
-    /// applies only to the commit.
+    /// The request of a poll. The member's name makes it repeatable without an idempotency key.
     pub(super) fn poll_request(&self, document: &streams::PollRequest) -> Outgoing {
         let outgoing = self.keyspace.outgoing(Class::Consume, Method::POST, &self.path("/poll"));
-        Outgoing { idempotency_key: None, repeatable: true, headers: Vec::new(), ..outgoing }.json(document)
+        Outgoing { idempotency_key: None, repeatable: true, ..outgoing }.json(document)
     }
 
     pub(crate) fn path(&self, rest: &str) -> String {

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use keyspace::Outcome;
+use keyspace::{Fence, Outcome, lease::refusal};
 use node::{GroupStatus, Options};
 use stream::{
     Answer, ChangeResult, Command, Fetch, FetchResults, GroupOffset, Query, Refusal, UnavailablePartition,
@@ -33,6 +33,7 @@ pub struct NodeStreams {
     keyspace: String,
     read: Option<Read>,
     ack: Option<Ack>,
+    fence: Option<Fence>,
     /// The only term in which commands apply.
     term: Option<u64>,
     /// The shard of all requests; `None`: the node finds the shards of each.
@@ -65,6 +66,7 @@ impl NodeStreams {
             keyspace,
             read,
             ack,
+            fence: None,
             term: None,
             shard: None,
             allows_partial: false,
@@ -80,6 +82,11 @@ impl NodeStreams {
         let options = Options { read: Some(Read::Causal), ack: Some(Ack::Quorum), ..Options::default() };
         let streams = NodeStreams::new(node.unpaced(), budget.clone(), group.keyspace.clone(), options);
         NodeStreams { term: Some(group.term), ..streams }
+    }
+
+    /// Applies the commands only while this fence is that of its lock's holder.
+    pub fn fenced(self, fence: Option<Fence>) -> NodeStreams {
+        NodeStreams { fence, ..self }
     }
 
     /// Sends all requests to one shard.
@@ -161,11 +168,15 @@ impl NodeStreams {
         command: Command,
     ) -> Result<Result<ChangeResult, Refusal>, Problem> {
         let command = keyspace::Command::Stream(Command { term: command.term.or(self.term), ..command });
-        let scope = self.scope_until(deadline, Options { ack: self.ack, ..Options::default() });
-        let (outcome, receipt) = node.command(scope, command).await?;
+        // The fence's lock can be in another shard.
+        let (fence, may_cross) = (self.fence.clone(), self.fence.is_some());
+        let options = Options { ack: self.ack, fence, may_cross, ..Options::default() };
+        let (outcome, receipt) = node.command(self.scope_until(deadline, options), command).await?;
         self.keep(receipt, false);
-        let Outcome::Stream { result, .. } = outcome else { return Err(unexpected()) };
-        Ok(result)
+        match outcome {
+            Outcome::Stream { result, .. } => Ok(result),
+            other => Err(refusal(&other).unwrap_or_else(unexpected)),
+        }
     }
 
     fn scope(&self, options: Options) -> Scope {

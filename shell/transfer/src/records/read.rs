@@ -3,7 +3,6 @@
 use std::{io, slice, sync::Arc, time::Duration};
 
 use cli_support::{
-    args::{FENCE_VARIABLE, inherited_fence},
     failure::{Failure, note},
     provisional::words::counted,
     streams::{CommandKeyspace, all_pages, check_available, lacking_partitions},
@@ -34,10 +33,6 @@ pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
     if delivery == json!(Delivery::ExactlyOnce) {
         let message = "the stream has delivery = exactly_once, and printing cannot be part of a transaction";
         return Err(Failure::usage(message).next("add --no-commit --json, and commit with `quorate txn`"));
-    }
-    if delivery == json!(Delivery::AtMostOnce) && inherited_fence().is_some() {
-        let message = "the stream has delivery = at_most_once, and the poll that commits cannot be fenced";
-        return Err(Failure::usage(message).next(format!("begin the command with `env -u {FENCE_VARIABLE}`")));
     }
     let connection = &args.named.connection;
     let patience = if args.follow { PATIENCE.max(connection.timeout()) } else { connection.timeout() };

@@ -249,7 +249,7 @@ class Consumer:
                 "POST",
                 f"{self.group.path}/poll",
                 polled,
-                headers=partial_header(partial),
+                headers={**self.group.keyspace.write_headers(), **partial_header(partial)},
                 body=as_json({"stream": self.stream, "member": member, "max": limit, **times}),
                 changes=True,
                 repeatable=True,
