@@ -23,7 +23,11 @@ undo() {
 
 apply() {
     [ "$1" != issuer ] || printenv "ISSUER_FILE_$(echo "$3" | tr - _)" >/tmp/issuer-file
-    as_root "$@"
+    code=0
+    as_root "$@" 2>/tmp/reason || code=$?
+    grep -q KEYSPACE_NOT_FOUND /tmp/reason || { cat /tmp/reason >&2 && return "$code"; }
+    # An installation precedes its keyspaces. A mistyped name is taken back when the values are corrected.
+    as_root "$@" --before-creation && echo "this grant waits for its keyspace, which does not exist yet"
 }
 
 # `each FUNCTION FILE` calls the function with the arguments of each line. A failed line does not stop the other lines.

@@ -1,13 +1,17 @@
 //! Roles and their grants.
 
+use std::collections::BTreeSet;
+
 use access::{AuditLevel, Change, Need, ROOT, Record, Role};
 use axum::{Json, body::Body, http::Method};
+use gateway::Scope;
 use quorate_api::access::{self as api, RoleUpdate, Roles};
 use serde_json::json;
+use types::{ErrorCode, Problem};
 
 use super::{Call, ChangeResult, changing, grants, not_found, reading, rejected};
 use crate::{
-    HttpProblem,
+    HttpProblem, params,
     route::{Content, Parameter, Route},
 };
 
@@ -49,7 +53,8 @@ async fn show(call: Call) -> Result<Json<api::Role>, HttpProblem> {
 
 /// `PATCH /v1/roles/{role}`.
 async fn update(call: Call, body: Body) -> ChangeResult {
-    let (role, RoleUpdate { owner, grant, revoke, audit }) = (call.name(2)?, call.document(body).await?);
+    let role = call.name(2)?;
+    let RoleUpdate { owner, grant, before_creation, revoke, audit } = call.document(body).await?;
     let mut changes = Vec::new();
     // A grant creates its role by itself.
     if owner.is_some() || (grant.is_empty() && revoke.is_empty() && audit.is_none()) {
@@ -58,13 +63,40 @@ async fn update(call: Call, body: Body) -> ChangeResult {
     for grant in revoke {
         changes.push(Change::Revoke { role: role.clone(), grant: grants::of_body(grant)? });
     }
+    let mut keyspaces = BTreeSet::new();
     for grant in grant {
-        changes.push(Change::Grant { role: role.clone(), grant: grants::of_body(grant)? });
+        let grant = grants::of_body(grant)?;
+        keyspaces.extend(grant.keyspace().map(str::to_owned));
+        changes.push(Change::Grant { role: role.clone(), grant });
     }
     if let Some(level) = audit {
         changes.push(Change::Audit { role, level: level.parse::<AuditLevel>().map_err(rejected)? });
     }
+    // Other users grant only in keyspaces that they administer, and must not learn which others exist.
+    if !before_creation && call.node.may(&Need::Root) {
+        refuse_missing(&call, keyspaces).await?;
+    }
     call.change(changes).await
+}
+
+/// Fails if a keyspace does not exist. A grant on a mistyped name would open the keyspace that somebody creates later.
+async fn refuse_missing(call: &Call, keyspaces: BTreeSet<String>) -> Result<(), HttpProblem> {
+    for name in keyspaces {
+        if call.state.is_redis_database(&name) {
+            continue;
+        }
+        match call.node.keyspace(Scope::new(&name, params::time_limit(&call.headers)?)).await {
+            Ok(_) => {}
+            Err(problem) if problem.code == ErrorCode::KeyspaceNotFound => {
+                let message = format!("the keyspace {name:?} does not exist, so the role is unchanged");
+                let next_step = "correct the name, or create the keyspace first; to open the next keyspace of that \
+                                 name, pass --before-creation, or `before_creation` in a request";
+                return Err(Problem::not_applied(problem.code, message, next_step).into());
+            }
+            Err(problem) => return Err(rejected(problem)),
+        }
+    }
+    Ok(())
 }
 
 /// `DELETE /v1/roles/{role}`.

@@ -75,6 +75,9 @@ pub struct RoleUpdate {
     /// Grants to add.
     #[serde(default, deserialize_with = "objects", skip_serializing_if = "Vec::is_empty")]
     pub grant: Vec<Grant>,
+    /// Whether `grant` may name a keyspace that does not exist. Such a grant opens the next keyspace of that name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub before_creation: bool,
     /// Grants to remove. The role must have exactly these grants.
     #[serde(default, deserialize_with = "objects", skip_serializing_if = "Vec::is_empty")]
     pub revoke: Vec<Grant>,

@@ -86,7 +86,8 @@ async fn facts_of(
     for saved in &contents.keyspaces {
         let name = &saved.name;
         if !restrictions.allows("admin", Some(name)) {
-            return Err(refused(missing_grant(name, &format!("admin --keyspace {name}"))));
+            let flag = if contracts.contains_key(name) { "" } else { " --before-creation" };
+            return Err(refused(missing_grant(name, &format!("admin --keyspace {name}{flag}"))));
         }
         if contracts.contains_key(name) {
             let (streams, groups) = (stream_names(client, name).await?, group_names(client, name).await?);

@@ -95,7 +95,7 @@ mod tests {
         let line = format!("quorate role grant r {arguments}");
         let words = line.split(' ').map(|word| word.replace('\'', ""));
         let cli = Cli::try_parse_from(words).map_err(|error| error.to_string())?;
-        let Command::Role(RoleCommand::Grant(args)) = cli.command else { panic!("role grant") };
+        let Command::Role(RoleCommand::Grant { grant: args, .. }) = cli.command else { panic!("role grant") };
         grants_of(&args).map_err(|failure| failure.message)
     }
 

@@ -7,7 +7,7 @@ use super::{change, grants, issuers, listed, print_field};
 use crate::{
     args::{Named, RoleCommand, RoleGrant, SetRole},
     client::Call,
-    failure::{Failure, note},
+    failure::Failure,
     output::{say, table},
 };
 
@@ -17,21 +17,10 @@ use crate::{
 /// If a grant is invalid, or the cluster does not answer or rejects the request.
 pub async fn run(command: RoleCommand, json: bool) -> Result<(), Failure> {
     let (call, summary) = match command {
-        RoleCommand::Grant(args) => {
-            let update = RoleUpdate { grant: grants_of(&args)?, ..RoleUpdate::default() };
+        RoleCommand::Grant { grant: args, before_creation } => {
+            let update = RoleUpdate { grant: grants_of(&args)?, before_creation, ..RoleUpdate::default() };
             let summary = summary_of(&args.role, "has", &update.grant);
-            let client = args.connection.client()?;
-            change(client.update_role(&args.role, &update), &summary, json).await?;
-            let named = update.grant.iter().find_map(|grant| grant.keyspace.as_deref());
-            if let Some(name) = named.filter(|name| *name != EVERY_KEYSPACE)
-                && let Ok(listed) = client.keyspaces().send().await
-                && !listed.keyspaces.iter().any(|keyspace| keyspace.name == name)
-            {
-                let message =
-                    format!("no keyspace {name:?} exists, so the grant opens a later keyspace of that name");
-                note(&message, Some("if the name is mistyped, repeat this command with `role revoke`"));
-            }
-            return Ok(());
+            (args.connection.client()?.update_role(&args.role, &update), summary)
         }
         RoleCommand::Revoke(args) => {
             let update = RoleUpdate { revoke: grants_of(&args)?, ..RoleUpdate::default() };

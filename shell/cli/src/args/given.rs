@@ -174,7 +174,7 @@ impl GivenOptions {
                 rule(&HTTP, "with --data-dir, the command asks no cluster")
             }
             Command::Standby(_) => [whole_cluster(), self.of_dry_run()].concat(),
-            Command::Role(RoleCommand::Grant(_) | RoleCommand::Revoke(_))
+            Command::Role(RoleCommand::Grant { .. } | RoleCommand::Revoke(_))
             | Command::Access(AccessCommand::Check(_)) => Vec::new(),
             Command::User(_) | Command::Role(_) | Command::Token(_) => {
                 rule(&KEYSPACE, "only a grant has a keyspace; see `quorate role grant --help`")

@@ -30,10 +30,17 @@ Actions:
   describe, create, delete, alter, describe-configs, alter-configs, all
                 single operations of Kafka's ACLs, on named streams, groups or transactions
 
-Without names, a grant covers the whole keyspace. A consumer needs read on its stream and on its group.
+The keyspace must exist. Without names, a grant covers all of it. A consumer needs read on its stream and on its group.
 Every client has the role `anonymous`, and each user has the role `user:NAME`.
 docs/reference/permissions.md lists the permissions of every call.")]
-    Grant(RoleGrant),
+    Grant {
+        /// The role and its grants.
+        #[command(flatten)]
+        grant: RoleGrant,
+        /// Accept a keyspace that does not exist. The grant opens the next keyspace of that name
+        #[arg(long, conflicts_with = "all_keyspaces")]
+        before_creation: bool,
+    },
     /// Take grants from a role.
     #[command(after_help = "\
 Examples:

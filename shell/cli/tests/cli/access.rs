@@ -59,8 +59,9 @@ async fn a_prefix_is_enough_for_its_keys(cluster: &Cluster) {
     cluster.write("ann.crlf", "\u{feff}correct horse\r\n");
     cluster.run(2, &format!("role grant shop read,write --prefix shop/ {ADMIN}")).await;
     cluster.run(0, &format!("role grant shop read,write --keyspace default --prefix shop/ {ADMIN}")).await;
-    let mistyped = cluster.run(0, &format!("role grant other read --keyspace defualt {ADMIN}")).await;
-    assert!(mistyped.contains("no keyspace \"defualt\" exists"), "{mistyped}");
+    let mistyped = cluster.run(1, &format!("role grant other read --keyspace defualt {ADMIN}")).await;
+    assert!(mistyped.contains("\"defualt\" does not exist"), "{mistyped}");
+    cluster.run(0, &format!("role grant other read --keyspace later --before-creation {ADMIN}")).await;
     cluster.run(0, &format!("user add ann --role shop --password-file ann.pw {ADMIN}")).await;
     for line in ["put shop/1 a", "get shop/1", "list shop/", "export out --prefix shop/", "stream list"] {
         cluster.run(0, &format!("{line} {ANN}")).await;
@@ -105,7 +106,7 @@ async fn jobs_need_only_their_action(cluster: &Cluster) {
     for option in ["--keyspace default", "--partial"] {
         cluster.run(0, &format!("{limited} {option}")).await;
     }
-    for grant in ["operate", "admin --keyspace copy"] {
+    for grant in ["operate", "admin --keyspace copy --before-creation"] {
         cluster.run(0, &format!("role grant backup {grant} {ADMIN}")).await;
     }
     let restore = "restore all.qbk --keyspace default --replace --token-file backup.token";

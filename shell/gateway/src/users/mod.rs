@@ -93,6 +93,16 @@ impl Gateway {
         self.access().policies().setup().redis.as_ref().is_some_and(|redis| redis.has_password)
     }
 
+    /// Whether the configuration gives this keyspace to the Redis API, even if no write has created it yet.
+    pub fn is_redis_database(&self, keyspace: &str) -> bool {
+        let policies = self.access().policies();
+        policies
+            .setup()
+            .redis
+            .as_ref()
+            .is_some_and(|redis| redis.keyspaces.iter().any(|name| name == keyspace))
+    }
+
     /// Whether the etcd API checks its clients, by this node's copy of the users.
     pub fn etcd_has_auth(&self) -> bool {
         self.is_enforced() || self.access().policies().has_etcd_realm()

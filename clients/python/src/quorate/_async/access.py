@@ -122,10 +122,14 @@ class AsyncAccess:
         revoke: Sequence[Grant] = (),
         audit: str | None = None,
         owner: str | None = None,
+        before_creation: bool = False,
     ) -> AccessChange:
-        """Changes a role's grants and settings atomically, and creates the role if it is new."""
+        """Changes a role's grants and settings atomically, and creates the role if it is new.
+
+        A grant's keyspace must exist. With `before_creation`, the grant opens the next keyspace of that name instead.
+        """
         granted, revoked = [each.document() for each in grant], [each.document() for each in revoke]
-        body = _given(grant=granted, revoke=revoked, audit=audit, owner=owner)
+        body = _given(grant=granted, revoke=revoked, audit=audit, owner=owner, before_creation=before_creation or None)
         return await self._change("PATCH", f"roles/{segment(name)}", _changed, body)
 
     async def remove_role(self, name: str) -> AccessChange:

@@ -218,6 +218,23 @@ async fn grants_and_owned_users_end_with_their_keyspace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grant_opens_a_later_keyspace_only_on_request() {
+    let (_directory, node) = node().await;
+    let admin = enforce(&node).await;
+    let (ann, bob) = (admin.user("ann", shop()).await, admin.user("bob", shop()).await);
+    let grant = json!([{"action": "read", "keyspace": "bank"}]);
+    let refused = admin.send(Method::PATCH, "/v1/roles/anns", json!({"grant": grant})).await;
+    problem(refused, 404, "KEYSPACE_NOT_FOUND").await;
+    let denied = ann.send(Method::PATCH, "/v1/roles/anns", json!({"grant": grant})).await;
+    assert_eq!(denied.status(), 403);
+    admin.change(Method::PATCH, "/v1/roles/bobs", json!({"grant": grant, "before_creation": true})).await;
+    admin.change(Method::PUT, "/v1/keyspaces/bank", Value::Null).await;
+    let keys = "/v1/keyspaces/bank/keys";
+    assert_eq!([ann.get(keys).await.status(), bob.get(keys).await.status()], [403, 200]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_routes_of_kafka_users_work_before_and_after_enforcement() {
     let (_directory, node) = node().await;
     let password = json!({"password": "a secret"});
