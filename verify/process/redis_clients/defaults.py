@@ -182,6 +182,31 @@ def outage(nodes: Cluster) -> str:
     return "errors have the code LOADING, unless a write may have been applied, and PING fails meanwhile"
 
 
+def split_pipelines(nodes: Cluster) -> str:
+    leader = nodes.wait_leader()
+    client, writer, reader = (nodes.redis(nodes.root, leader) for _ in range(3))
+    for node in set(NODES) - {leader}:
+        nodes.signal(node, signal.SIGSTOP)
+    writer.send(["INCR", "a"])
+    reader.send(["STRLEN", "a"])
+
+    def have_begun() -> bool:
+        clients = client.one("CLIENT", "LIST")
+        return b"cmd=incr" in clients and b"cmd=strlen" in clients
+
+    wait_until("the first part of both pipelines", have_begun)
+    writer.send(["INCR", "b"])
+    reader.send(["PUBLISH", "news", 1])
+    unrepeated(writer.read(), "OUTCOME UNKNOWN")
+    unrepeated(writer.read(), "not carried out")
+    loading(reader.read(), "not carried out")
+    loading(reader.read(), "not carried out: an earlier command of the pipeline")
+    loading(writer.one("INCR", "b"), "not carried out")
+    for node in NODES:
+        nodes.signal(node, signal.SIGCONT)
+    return "a pipeline that arrives in parts has LOADING neither after nor before a write"
+
+
 def idle_worker(nodes: Cluster) -> str:
     follower = min(set(NODES) - {nodes.wait_leader()})
     worker = nodes.redis(nodes.root, follower)
@@ -206,7 +231,8 @@ def on_nodes(check: Callable[[Cluster], str], enforced: bool) -> harness.Part:
 
 
 if __name__ == "__main__":
-    checks = databases, flushes_in_programs, leaderless_wait, subscribers, paxos_watch, outage, idle_worker
-    open_checks = outage, idle_worker, leaderless_wait
-    parts = {check.__name__: on_nodes(check, enforced=check not in open_checks) for check in checks}
+    checks = databases, flushes_in_programs, leaderless_wait, subscribers, paxos_watch
+    outages = outage, split_pipelines, idle_worker
+    open_checks = *outages, leaderless_wait
+    parts = {check.__name__: on_nodes(check, enforced=check not in open_checks) for check in checks + outages}
     harness.main_of_parts("redis_defaults", __doc__, parts)

@@ -89,6 +89,13 @@ pub(super) async fn serve(
                 None => connection.send(&mut stream).await?,
             }
         }
+        // Input that precedes the replies belongs to the same pipeline, wherever a read has ended.
+        if connection.pipeline != Pipeline::Repeatable
+            && !connection.requests.has_begun()
+            && !stream.has_input().await
+        {
+            connection.pipeline = Pipeline::Repeatable;
+        }
         connection.tell(PIECE_BYTES);
         connection.send(&mut stream).await?;
         if connection.session.ends {
@@ -312,7 +319,7 @@ impl Connection {
         if self.requests.has_begun() {
             self.begun.get_or_insert_with(Instant::now);
         } else {
-            (self.begun, self.pipeline) = (None, Pipeline::default());
+            self.begun = None;
         }
         let waiting = self.requests.waiting_bytes();
         if let Some(upload) = &mut self.upload {

@@ -1,7 +1,8 @@
 //! Keeps the code `LOADING` out of pipelines that have had an effect.
 //!
 //! redis-py repeats a whole pipeline if any reply has that code, and go-redis does so after the first reply. The code
-//! must therefore neither follow nor precede a write. A pipeline ends when the node has answered all received bytes.
+//! must therefore neither follow nor precede a write. A pipeline ends when the node sends its last reply while no further
+//! byte has arrived. Later bytes cannot be told from the next pipeline.
 
 use redis::{Failure, Reply};
 

@@ -17,6 +17,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::{OwnedSemaphorePermit, Semaphore},
+    task::coop::unconstrained,
 };
 
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -46,6 +47,8 @@ pub(super) struct ReadAhead<S> {
     room: ReadAheadMemory,
     /// Waits for room while all of it is in use.
     entering: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
+    /// The byte that [`has_input`](ReadAhead::has_input) has read. It precedes all chunks.
+    peeked: Option<u8>,
     chunks: VecDeque<Chunk>,
     /// The end of the stream, or its error. It follows the last chunk.
     end: Option<io::Result<()>>,
@@ -60,7 +63,29 @@ struct Chunk {
 
 impl<S: AsyncRead + Unpin> ReadAhead<S> {
     pub(super) fn new(stream: S, room: ReadAheadMemory) -> ReadAhead<S> {
-        ReadAhead { stream, room, entering: None, chunks: VecDeque::new(), end: None }
+        ReadAhead { stream, room, entering: None, peeked: None, chunks: VecDeque::new(), end: None }
+    }
+
+    /// Whether bytes have arrived that were not read yet. It does not wait.
+    pub(super) async fn has_input(&mut self) -> bool {
+        // A task that has used up its share of the thread would see no input.
+        unconstrained(poll_fn(|context| Poll::Ready(self.peek(context)))).await
+    }
+
+    fn peek(&mut self, context: &mut Context<'_>) -> bool {
+        if self.chunks.iter().any(|chunk| chunk.taken < chunk.filled) {
+            return true;
+        }
+        if self.peeked.is_none() && self.end.is_none() {
+            let mut byte = [0];
+            let mut buffer = ReadBuf::new(&mut byte);
+            match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
+                Poll::Pending => {}
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => self.peeked = Some(buffer.filled()[0]),
+                Poll::Ready(end) => self.end = Some(end),
+            }
+        }
+        self.peeked.is_some()
     }
 
     /// Returns the result of a write. If the write is blocked, all available input is stored first.
@@ -122,6 +147,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Some(byte) = self.peeked.take_if(|_| buffer.remaining() > 0) {
+            buffer.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
+        }
         while let Some(chunk) = self.chunks.front_mut() {
             let stored = &chunk.bytes[chunk.taken..chunk.filled];
             if stored.is_empty() {
