@@ -193,6 +193,8 @@ features! {
         else "rejected";
     13 LongResponses: "responses of any size at a node that forwards the request",
         else "a response above 24 MiB needs a request at the leader";
+    13 KnownTopics: "Kafka groups that store the IDs of their topics",
+        else "a new coordinator misses that a topic was created again";
     13 AllDelayedRecords: "restores of a shard with more than 1,000,000 delayed records", else "rejected";
     13 DeadlineClock: "expiries of keys and fields that count the time in which a shard was down",
         else "an outage of all replicas postpones each expiry";

@@ -16,7 +16,7 @@ use kafka::{
 };
 use stream::{Producer, Transactional};
 
-use super::{Leader, api::KafkaApi, keyspace::FIRST_SHARD};
+use super::{Leader, api::KafkaApi, keyspace::FIRST_SHARD, positions::Positions};
 
 /// The reason why a connection ends.
 #[derive(Debug, thiserror::Error)]
@@ -107,6 +107,7 @@ pub(super) struct Session {
     term: Option<u64>,
     /// The library's release, if the client has introduced itself as librdkafka.
     librdkafka: Arc<OnceLock<Option<[u32; 2]>>>,
+    positions: Arc<Positions>,
 }
 
 impl Session {
@@ -117,6 +118,7 @@ impl Session {
             host,
             number,
             librdkafka: Arc::default(),
+            positions: Arc::default(),
         }
     }
 
@@ -161,6 +163,10 @@ impl Call {
 
     pub(super) fn host(&self) -> IpAddr {
         self.session.host
+    }
+
+    pub(super) fn positions(&self) -> &Positions {
+        &self.session.positions
     }
 
     pub(super) fn librdkafka_release(&self) -> Option<[u32; 2]> {

@@ -13,6 +13,7 @@ use stream::{
     Fetch, FetchPart, FetchedBatches, LocatedBlocks, Partition, Query, Refusal, Stream,
     limits::FETCH_BYTES_MAX,
 };
+use types::contract::Read;
 
 use super::{
     Call, Close, Response,
@@ -122,6 +123,7 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
     let readable = call.topics();
     readable.prepare(request.topics.iter().filter_map(|topic| name_of(&topics, topic, by_id))).await;
     let (mut parts, mut ids) = (Vec::new(), Vec::new());
+    let (positions, restores) = (call.positions(), restored::restores(call.kafka_api()));
     for topic in &request.topics {
         let permitted = name_of(&topics, topic, by_id).map_or(Ok(()), |name| readable.code(name));
         let stream = permitted.and(find(&topics, topic, by_id));
@@ -138,12 +140,12 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
                 check_epoch(lead.map_err(|failure| failure.code(Role::Reader))?, part.current_leader_epoch)?;
                 // Negative numbers become too large, and are refused as such.
                 let at = Partition::new(&stream.name, part.partition.cast_unsigned());
-                parts.push(FetchPart {
-                    at,
-                    offset: part.fetch_offset.cast_unsigned(),
-                    max_bytes: amount(part.partition_max_bytes),
-                });
-                Ok::<_, Code>((stream.id, is_followed))
+                let offset = part.fetch_offset.cast_unsigned();
+                if positions.refuse(stream, part.partition, offset, restores) {
+                    return Err(Code::OFFSET_OUT_OF_RANGE);
+                }
+                parts.push(FetchPart { at, offset, max_bytes: amount(part.partition_max_bytes) });
+                Ok::<_, Code>((stream, part.partition, offset, is_followed))
             };
             ids.push(added.await);
         }
@@ -181,12 +183,32 @@ pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) 
             leader.query(Query::Version).await?;
         }
     }
+    // The cached topics may precede a topic that was created again. The repetition checks its positions.
+    let mut suspects = Vec::new();
+    for ((stream, ..), result) in ids.iter().flatten().zip(&results) {
+        let has_other_id = result.as_ref().is_ok_and(|fetched| fetched.id != stream.id);
+        if has_other_id || matches!(result, Err(Refusal::OutOfRange { .. })) {
+            suspects.push(*stream);
+        }
+    }
+    if !suspects.is_empty()
+        && let Ok(present) = keyspace.topics(Read::Eventual).await
+        && suspects.iter().any(|old| present.get(&old.name).is_some_and(|new| new.id != old.id))
+    {
+        return Err(Refusal::OtherTerm.into());
+    }
     let mut results = results.into_iter();
-    let mut next = |(id, is_followed)| match results.next().expect("one for each part") {
-        // The follower may not have the offset or the topic yet, so the leader decides.
-        Err(_) if is_followed => Err(Code::NOT_LEADER_OR_FOLLOWER),
-        Ok(fetched) if by_id && fetched.id != id => Err(Code::UNKNOWN_TOPIC_ID),
-        result => result.map_err(|refusal| Failure::from(refusal).code(Role::Reader)),
+    let mut next = |(stream, partition, offset, is_followed): (&Stream, i32, u64, bool)| {
+        match results.next().expect("one for each part") {
+            // The follower may not have the offset or the topic yet, so the leader decides.
+            Err(_) if is_followed => Err(Code::NOT_LEADER_OR_FOLLOWER),
+            Ok(fetched) if by_id && fetched.id != stream.id => Err(Code::UNKNOWN_TOPIC_ID),
+            Ok(fetched) => {
+                positions.note(&stream.name, partition, offset, &fetched, restores);
+                Ok(fetched)
+            }
+            Err(refusal) => Err(Failure::from(refusal).code(Role::Reader)),
+        }
     };
     Ok((ids.into_iter().map(|id| id.and_then(&mut next)).collect(), reserved))
 }

@@ -24,6 +24,7 @@ mod metadata;
 mod metrics;
 mod offsets;
 mod permissions;
+mod positions;
 mod produce;
 mod quorum;
 mod racks;

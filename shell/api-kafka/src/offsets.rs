@@ -22,6 +22,7 @@ use super::{
     fetch::READ_COMMITTED,
     leader::{Leaders, epoch_of},
     permissions::Permissions,
+    positions::Positions,
     restored,
 };
 
@@ -83,6 +84,7 @@ pub(super) async fn epoch_ends(call: &Call) -> Result<Response, Close> {
 struct Log<'a> {
     kafka_api: &'a KafkaApi,
     visible: Permissions<'a>,
+    positions: &'a Positions,
     leaders: Leaders,
     topics: Arc<Topics>,
 }
@@ -100,6 +102,7 @@ impl<'a> Log<'a> {
         Ok(Log {
             kafka_api: call.kafka_api(),
             visible: call.topics(),
+            positions: call.positions(),
             topics,
             leaders: Leaders::confirmed(keyspace),
         })
@@ -145,8 +148,10 @@ impl<'a> Log<'a> {
             *bounds = partitions;
         }
         let bounds = bounds.get(at.partition as usize).ok_or(Code::UNKNOWN_TOPIC_OR_PARTITION)?;
+        let is_reset = self.positions.take_reset(topic, wanted.partition_index);
         let offset = match wanted.timestamp {
             EARLIEST | EARLIEST_LOCAL => bounds.start,
+            _ if is_reset => bounds.start,
             _ if committed => bounds.stable,
             _ => bounds.end,
         };

@@ -159,6 +159,32 @@ def appearing_partitions_kip_848(brokers: Brokers) -> None:
     appearing_partitions(brokers, "appearing-kip-848", KIP_848)
 
 
+def assigned_in_recreated_topic(brokers: Brokers) -> None:
+    """A consumer without a group reads all of a topic that is created again, whether it is longer or shorter."""
+    kafka, name = brokers.kafka, "assigned-again"
+    kafka.create(name)
+    with kafka.consumer(name, {"auto.offset.reset": "latest", "topic.metadata.refresh.interval.ms": 1000}) as consumer:
+        consumer.assign([TopicPartition(name, 0, 0)])
+
+        def receives(values: list[bytes]) -> None:
+            send(kafka.producer(), name, values, partition=0)
+            received: list[bytes | None] = []
+
+            def polled() -> bool:
+                while (message := consumer.poll(0)) is not None:
+                    received.extend([] if message.error() else [message.value()])
+                return len(received) >= len(values)
+
+            wait_until(f"{name}: {values}", polled, WAIT_S)
+            equal(received, values)
+
+        receives(numbered(5, "first"))
+        for values in numbered(8, "longer"), numbered(3, "shorter"):
+            result(kafka.admin.delete_topics([name]))
+            kafka.create(name)
+            receives(values)
+
+
 def static_member(brokers: Brokers) -> None:
     """A static member restarts without a rebalance."""
     with Group(brokers, "static", EAGER) as group:
@@ -211,4 +237,4 @@ def failover(brokers: Brokers) -> None:
 
 
 PARTS = [kip_848, pattern_and_new_partitions, eager, cooperative, static_member]
-PARTS += [appearing_partitions_eager, appearing_partitions_kip_848]
+PARTS += [appearing_partitions_eager, appearing_partitions_kip_848, assigned_in_recreated_topic]

@@ -14,7 +14,7 @@ use super::{
     consumer::Consumer,
     effects::{Effects, label},
     messages::*,
-    new_partitions::NewPartitions,
+    new_partitions::{KnownTopics, NewPartitions},
     share::Share,
     stored::Membership,
 };
@@ -176,11 +176,13 @@ impl Group {
     /// Continues from a stored state. `salt` is a random number for member IDs. The first rebalance of a classic
     /// group waits for `initial_delay_ms` after each new member.
     pub fn load(stored: &[u8], now_ms: u64, salt: u64, initial_delay_ms: u64) -> Result<Group, Failure> {
+        let (membership, known) = Membership::load(stored, now_ms)?;
         Ok(Group {
-            membership: Membership::load(stored, now_ms)?,
+            membership,
             topics: Arc::default(),
-            new_partitions: NewPartitions::default(),
-            cluster_version: versions::FIRST,
+            // The next store may precede the first request that brings the version.
+            cluster_version: if known.is_some() { Feature::KnownTopics.since() } else { versions::FIRST },
+            new_partitions: NewPartitions::resume(known.unwrap_or_default()),
             salt,
             initial_delay_ms,
             tickets: 0,
@@ -204,19 +206,36 @@ impl Group {
     /// Notes the partitions that have appeared. If a subscribed topic was created again, all members are removed, since
     /// they would continue and commit at their offsets in the deleted topic. They join again, and fetch their offsets.
     pub fn follow_topics(&mut self, now_ms: u64, topics: Arc<Topics>, restores: Restores) {
-        let last = self.new_partitions.topics.clone();
-        let is_known = topics.version() == last.version() && restores == self.new_partitions.restores;
-        if is_known || topics.version() < last.version() {
+        let last = self.new_partitions.topics.version();
+        let is_known = topics.version() == last && restores == self.new_partitions.known.restores;
+        if is_known || topics.version() < last {
             return;
         }
-        let subscribed = self.subscribed(&last).unwrap_or_default();
-        let Some(topic) = self.new_partitions.compare(subscribed, topics, restores) else { return };
+        self.note_subscription();
+        let Some(topic) = self.new_partitions.compare(topics, restores) else { return };
         let why = Departure::TopicRecreated(topic);
         match &mut self.membership {
             Membership::Classic(group) => group.remove_all(now_ms, &why, &mut self.unstored),
             Membership::Consumer(group) => group.remove_all(&why, &mut self.unstored),
             Membership::Share(_) => {}
         }
+    }
+
+    /// Adds the members' topics to the known ones, and returns their names.
+    fn note_subscription(&mut self) -> BTreeSet<String> {
+        let last = self.new_partitions.topics.clone();
+        let subscribed = self.subscribed(&last).unwrap_or_default();
+        self.new_partitions.subscribe(&subscribed);
+        subscribed
+    }
+
+    /// The known topics for the next coordinator. A stable group needs only those of its members.
+    fn topics_to_store(&mut self) -> Option<KnownTopics> {
+        if !self.cluster_version.has(Feature::KnownTopics) {
+            return None;
+        }
+        let (subscribed, is_stable) = (self.note_subscription(), self.state() == State::Stable);
+        self.new_partitions.worth_storing(|name| !is_stable || subscribed.contains(name))
     }
 
     /// Gives the offset 0 to each partition without an offset that has [appeared](Group::follow_topics).
@@ -375,7 +394,8 @@ impl Group {
         if self.storing.is_some() || !self.unstored.changed {
             return None;
         }
-        let bytes = self.membership.encode();
+        let known = self.topics_to_store();
+        let bytes = self.membership.encode(known);
         self.storing = Some((bytes.clone(), mem::take(&mut self.unstored)));
         Some((self.membership.summary(), bytes))
     }
@@ -391,8 +411,13 @@ impl Group {
     /// Returns to the last stored state, and forgets all waiting requests. If the outcome is `unknown`, the next
     /// store overwrites the state that no member has seen.
     pub fn store_failed(&mut self, now_ms: u64, unknown: bool) {
-        self.membership =
+        let (membership, known) =
             Membership::load(&self.durable, now_ms).expect("this release has read or written it");
+        self.membership = membership;
+        // Members that a new topic has removed are back, so the next comparison must find that topic again.
+        if let Some(known) = known {
+            self.new_partitions = NewPartitions::resume(known);
+        }
         self.in_doubt |= unknown;
         self.storing = None;
         self.unstored = Effects { changed: self.in_doubt, ..Effects::default() };

@@ -1,18 +1,20 @@
 //! The stored form of a group: [`Membership`] in postcard's encoding, whose first byte numbers the variant.
 //!
 //! A KIP-848 group with classic members has the first byte [`MIXED`] instead, and their further state follows. A group
-//! that a recovery has emptied has the first byte [`EMPTIED_MEMBERSHIP`], and a share group has [`SHARE`].
+//! that a recovery has emptied has the first byte [`EMPTIED_MEMBERSHIP`], and a share group has [`SHARE`]. The byte
+//! [`WITH_TOPICS`] and the group's [`KnownTopics`] can precede each of these forms.
 //!
 //! The encoding goes by position, so the stored fields never change. A new format has a new first byte. Timers are not
 //! stored: they start again at each load.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stream::{EMPTIED_MEMBERSHIP, GroupSummary};
+use stream::{EMPTIED_MEMBERSHIP, GroupSummary, limits::MEMBERSHIP_BYTES_MAX};
 
 use super::{
     classic::Classic,
     consumer::{ClassicState, Consumer},
+    new_partitions::KnownTopics,
     share::Share,
 };
 use crate::{Code, Failure};
@@ -21,6 +23,8 @@ use crate::{Code, Failure};
 const MIXED: u8 = 2;
 /// First byte of a share group. It needs cluster version 12.
 const SHARE: u8 = 4;
+/// First byte of a group with its known topics. It needs cluster version 13.
+const WITH_TOPICS: u8 = 5;
 
 /// The members of a group, by their protocol.
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,11 +37,15 @@ pub(super) enum Membership {
 
 impl Membership {
     /// Decodes a state. A group that no Kafka client has joined has no bytes.
-    pub(super) fn load(bytes: &[u8], now_ms: u64) -> Result<Membership, Failure> {
-        if bytes.is_empty() {
-            return Ok(Membership::Classic(Classic::after(0)));
-        }
-        let Some(mut membership) = Membership::decode(bytes) else {
+    pub(super) fn load(bytes: &[u8], now_ms: u64) -> Result<(Membership, Option<KnownTopics>), Failure> {
+        let decoded = match bytes {
+            [] => Some((Membership::Classic(Classic::after(0)), None)),
+            [WITH_TOPICS, rest @ ..] => postcard::take_from_bytes::<KnownTopics>(rest)
+                .ok()
+                .and_then(|(known, members)| Some((Membership::decode(members)?, Some(known)))),
+            _ => Membership::decode(bytes).map(|membership| (membership, None)),
+        };
+        let Some((mut membership, known)) = decoded else {
             let message = "this release cannot read the group's stored state; upgrade this node";
             return Err(Code::UNKNOWN_SERVER_ERROR.because(message));
         };
@@ -46,7 +54,7 @@ impl Membership {
             Membership::Consumer(group) => group.resume(now_ms),
             Membership::Share(group) => group.resume(now_ms),
         }
-        Ok(membership)
+        Ok((membership, known))
     }
 
     fn decode(bytes: &[u8]) -> Option<Membership> {
@@ -62,7 +70,9 @@ impl Membership {
         group.with_classic_states(classic).map(Membership::Consumer)
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    /// The topics are left out if the members leave no room for them. Only this coordinator knows them then.
+    pub(super) fn encode(&self, known: Option<KnownTopics>) -> Bytes {
+        const SIZED: &str = "all collections know their length";
         let encoded = match self {
             Membership::Consumer(group) if !group.classic_states().is_empty() => {
                 postcard::to_vec(&(MIXED, group, group.classic_states()))
@@ -70,7 +80,13 @@ impl Membership {
             Membership::Share(group) => postcard::to_vec(&(SHARE, group)),
             _ => postcard::to_vec(self),
         };
-        encoded.expect("all collections know their length").into()
+        let members = encoded.expect(SIZED);
+        match known.map(|known| postcard::to_vec(&(WITH_TOPICS, known)).expect(SIZED)) {
+            Some(topics) if topics.len() + members.len() <= MEMBERSHIP_BYTES_MAX => {
+                [topics, members].concat().into()
+            }
+            _ => members.into(),
+        }
     }
 
     pub(super) fn summary(&self) -> GroupSummary {
@@ -88,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_group_that_a_recovery_emptied_keeps_its_generation() {
-        let summary = Membership::load(&[EMPTIED_MEMBERSHIP, 7, 1, 0, 0], 0).unwrap().summary();
+        let summary = Membership::load(&[EMPTIED_MEMBERSHIP, 7, 1, 0, 0], 0).unwrap().0.summary();
         assert_eq!((summary.generation, summary.members), (263, 0));
     }
 }

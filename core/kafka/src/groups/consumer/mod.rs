@@ -182,8 +182,12 @@ impl Consumer {
 
     pub(super) fn subscribed(&mut self, topics: &Topics) -> BTreeSet<String> {
         let subscriptions: BTreeSet<_> = self.members.values().map(|own| &own.profile.subscription).collect();
-        let streams = subscriptions.into_iter().flat_map(|own| self.patterns.resolve(own, topics));
-        streams.map(|stream| stream.name.clone()).collect()
+        let mut names = BTreeSet::new();
+        for own in subscriptions {
+            names.extend(own.names.iter().cloned());
+            names.extend(self.patterns.resolve(own, topics).into_iter().map(|stream| stream.name.clone()));
+        }
+        names
     }
 
     pub(super) fn state(&self) -> State {

@@ -122,7 +122,7 @@ impl World {
     /// Checks that a leader which started now would accept commits for a partition from at most one member, and that
     /// its generation is not below any generation that a member knows.
     fn check_owners(&self) {
-        let generation = stored::Membership::load(&self.broker.disk, 0).unwrap().summary().generation;
+        let generation = stored::Membership::load(&self.broker.disk, 0).unwrap().0.summary().generation;
         let mut group = Group::load(&self.broker.disk, 0, 0, 0).unwrap();
         let mut owners = BTreeMap::new();
         for claim in &self.claims {

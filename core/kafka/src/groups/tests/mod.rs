@@ -6,6 +6,7 @@ mod clients;
 mod consumer;
 mod faults;
 mod mixed;
+mod new_topics;
 mod offsets;
 mod share;
 mod wire;
