@@ -189,6 +189,9 @@ pub struct Lease {
     /// In the lease's own shard: one bit for each other shard that may have its keys.
     #[prost(uint64, tag = "4")]
     pub guests: u64,
+    /// The digest of the user whose lease it is.
+    #[prost(uint64, optional, tag = "5")]
+    pub owner: Option<u64>,
 }
 
 /// Remaining time of a lease, read after all rows.

@@ -97,7 +97,10 @@ fn sections_follow_each_other_as_they_should() {
         (
             vec![
                 shard("a"),
-                Section::of(Kind::Leases, &Lease { id: 0, ttl_ms: 5, until_ms: None, guests: 0 }),
+                Section::of(
+                    Kind::Leases,
+                    &Lease { id: 0, ttl_ms: 5, until_ms: None, guests: 0, owner: None },
+                ),
             ],
             "without a number",
         ),
@@ -112,7 +115,8 @@ fn numbers_that_a_restore_rejects_are_found_in_the_file() {
         let contract = format!(r#"{{"replication": "{replication}"}}"#);
         Section::of(Kind::Shard, &Shard { keyspace: "a".to_owned(), contract, revision, ..Shard::default() })
     };
-    let lease = Section::of(Kind::Leases, &Lease { id: u64::MAX, ttl_ms: 5, until_ms: None, guests: 0 });
+    let lease =
+        Section::of(Kind::Leases, &Lease { id: u64::MAX, ttl_ms: 5, until_ms: None, guests: 0, owner: None });
     assert_damage([
         (vec![head("raft", 5), rows(5 + REVISIONS_SKIPPED, 1)], ""),
         (vec![head("raft", 5), rows(6 + REVISIONS_SKIPPED, 1)], "the key k has revision 1000000006"),

@@ -98,6 +98,11 @@ impl Command {
             }
             Command::Operate { operations, .. } if Operation::are_new(operations) => Feature::LargeCommands,
             Command::Lease(LeaseCommand::Grant { owner: Some(_), .. }) => Feature::LeaseOwners,
+            Command::Restore { restore: crate::Restore::Leases(leases), .. }
+                if leases.iter().any(|lease| lease.owner.is_some()) =>
+            {
+                Feature::LeaseOwners
+            }
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => Feature::LargeCommands,
             Command::Lease(LeaseCommand::Enter { leaves_gap: true, .. }) => Feature::TokenGaps,
             Command::Lease(LeaseCommand::RevokeWithin { .. }) => Feature::RevokeWithin,

@@ -16,8 +16,8 @@ use crate::lease::{client_lock_name, lock_key, lock_of_key, stored_lock_name};
 /// The leases of all old shards.
 #[derive(Debug, Default)]
 pub(super) struct LeaseMoves {
-    /// The time to live and the remaining time of each lease that a client has granted.
-    pub granted: BTreeMap<u64, (u64, u64)>,
+    /// Each lease that a client has granted, without guests, and its remaining time.
+    pub granted: BTreeMap<u64, (Lease, u64)>,
     /// The time of day, if known, and the remaining time of each lease that stands for an expiry. Its keys get a deadline
     /// instead.
     pub expiries: BTreeMap<u64, (Option<u64>, u64)>,
@@ -35,11 +35,11 @@ impl LeaseMoves {
         self.floor = self.floor.max(highest_id(head.revision, head.index, head.lease_floor, shards));
     }
 
-    pub fn add(&mut self, Lease { id, ttl_ms, until_ms, .. }: Lease) {
+    pub fn add(&mut self, Lease { id, ttl_ms, until_ms, owner, .. }: Lease) {
         if stands_for_expiry(LeaseId(id), until_ms) {
             self.expiries.insert(id, (until_ms, ttl_ms));
         } else {
-            self.granted.insert(id, (ttl_ms, ttl_ms));
+            self.granted.insert(id, (Lease { id, ttl_ms, until_ms: None, guests: 0, owner }, ttl_ms));
         }
     }
 
@@ -50,10 +50,9 @@ impl LeaseMoves {
 
     /// Each lease for the shard of its ID, and as a guest for each other shard with its keys.
     pub fn routed(&self, shards: u32) -> impl Iterator<Item = (u32, Lease)> {
-        self.granted.iter().flat_map(move |(&id, &(ttl_ms, _))| {
+        self.granted.iter().flat_map(move |(&id, &(lease, _))| {
             let home = LeaseId(id).shard(shards);
             let guests = self.key_shards.get(&id).map_or(0, |bits| bits & !(1 << home));
-            let lease = Lease { id, ttl_ms, until_ms: None, guests: 0 };
             let others = (0..shards).filter(move |shard| guests & (1 << shard) != 0);
             others.map(move |shard| (shard, lease)).chain([(home, Lease { guests, ..lease })])
         })

@@ -53,6 +53,8 @@ struct LeaseBody {
     ms: u64,
     #[prost(uint64, optional, tag = "3")]
     until_ms: Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    owner: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -171,9 +173,9 @@ pub(crate) fn encode(shard: u32, restore: &Restore, data: &mut Vec<u8>) {
         Restore::Pass(step) => *data = stream::encode(step, std::mem::take(data)),
         Restore::Superseded(writes) => writes.iter().for_each(|write| append(data, write)),
         Restore::Leases(leases) => {
-            leases.iter().for_each(|lease| {
-                append(data, &LeaseBody { id: lease.id.0, ms: lease.ttl_ms, until_ms: lease.until_ms })
-            });
+            for &RestoredLease { id, ttl_ms, until_ms, owner } in leases {
+                append(data, &LeaseBody { id: id.0, ms: ttl_ms, until_ms, owner });
+            }
         }
         Restore::Times(times) => {
             times.iter().for_each(|time| append(data, &TimeBody { id: time.id.0, ms: time.remaining_ms }));
@@ -222,9 +224,11 @@ pub(crate) fn decode(what: &'static str, mut body: &[u8]) -> Result<(u32, Restor
         RESUME => Restore::Freeze { step: FreezeStep::Resume, reshard: revision },
         PASS => Restore::Pass(stream::decode(std::mem::take(body)).map_err(|reason| malformed(&reason))?),
         SUPERSEDED => Restore::Superseded(all(what, body, records, |write: Vec<u8>| write)?),
-        LEASES => Restore::Leases(all(what, body, records, |LeaseBody { id, ms: ttl_ms, until_ms }| {
-            RestoredLease { id: LeaseId(id), ttl_ms, until_ms }
-        })?),
+        LEASES => {
+            Restore::Leases(all(what, body, records, |LeaseBody { id, ms: ttl_ms, until_ms, owner }| {
+                RestoredLease { id: LeaseId(id), ttl_ms, until_ms, owner }
+            })?)
+        }
         TIMES => Restore::Times(all(what, body, records, |TimeBody { id, ms: remaining_ms }| LeaseTime {
             id: LeaseId(id),
             remaining_ms,

@@ -142,6 +142,8 @@ pub struct RestoredLease {
     pub ttl_ms: u64,
     /// Expiry of a lease that ends with its last key, as in [`LeaseRecord::until_ms`].
     pub until_ms: Option<u64>,
+    /// The user whose lease it is. Written from cluster version 13 on.
+    pub owner: Option<lease::LeaseOwner>,
 }
 
 /// A key with its row.
@@ -350,12 +352,10 @@ pub(crate) fn run(
             }
         }
         Restore::Leases(leases) => {
-            for RestoredLease { id, ttl_ms, until_ms } in leases {
+            for RestoredLease { id, ttl_ms, until_ms, owner } in leases {
                 let record = match lease::is_foreign(id, group, bounds.sharding) {
                     true => LeaseRecord::guest(ttl_ms),
-                    false => {
-                        LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None, owner: None }
-                    }
+                    false => LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None, owner },
                 };
                 if lease::record(rows, group, id)?.is_none()
                     && !(Records { rows, group, state }).grant(id, record, bounds.limits.leases())?

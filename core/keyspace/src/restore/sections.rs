@@ -45,8 +45,12 @@ impl TryFrom<IdempotencyRecord> for RestoredOnce {
 impl Restore {
     /// The step for leases, and the command that then lists their guests, if any.
     pub fn of_leases(shard: u32, records: &[Lease]) -> (Restore, Option<Command>) {
-        let restored =
-            |it: &Lease| RestoredLease { id: LeaseId(it.id), ttl_ms: it.ttl_ms, until_ms: it.until_ms };
+        let restored = |it: &Lease| RestoredLease {
+            id: LeaseId(it.id),
+            ttl_ms: it.ttl_ms,
+            until_ms: it.until_ms,
+            owner: it.owner,
+        };
         let leases =
             Vec::from_iter(records.iter().filter(|it| it.guests != 0).map(|it| (LeaseId(it.id), it.guests)));
         let guests = (!leases.is_empty()).then(|| GuestCommand::Restore { shard, leases }.into());

@@ -16,7 +16,10 @@ fn expiries_keep_their_time_of_day_in_other_shards() {
         ..RedisKey::default()
     };
     let sections = [
-        Section::of(Kind::Leases, &Lease { id, ttl_ms: 60_000, until_ms: Some(ENDS_MS), guests: 0 }),
+        Section::of(
+            Kind::Leases,
+            &Lease { id, ttl_ms: 60_000, until_ms: Some(ENDS_MS), guests: 0, owner: None },
+        ),
         Section::of(Kind::Rows, &Row { key: b"leased".to_vec(), lease: id, ..Row::default() }),
         Section::of(Kind::RedisKeys, &timed),
         Section::of(Kind::Times, &LeaseTime { id, remaining_ms }),

@@ -121,7 +121,8 @@ fn restored_data_is_unchanged_and_its_leases_expire_on_time() {
         let machine = to.machines.get_mut(&leader).unwrap();
         machine.node.handle(to.now, node::Input::Watch { token: 9, request }).unwrap();
         to.settle();
-        let lease = |id| restore::RestoredLease { id: LeaseId(id), ttl_ms: 60_000, until_ms: None };
+        let lease =
+            |id| restore::RestoredLease { id: LeaseId(id), ttl_ms: 60_000, until_ms: None, owner: None };
         let time = |id, remaining_ms| restore::LeaseTime { id: LeaseId(id), remaining_ms };
         let mut steps = vec![
             Restore::Begin { revision: 1_000, replaces: false },

@@ -97,7 +97,8 @@ fn a_restored_guest_registers_again_or_ends() {
     let mut cluster = sharded(Feature::AcrossShards.since());
     let step = |restore| Command::Restore { shard: 1, restore };
     run(&mut cluster, step(Restore::Begin { revision: 1_000, replaces: false }));
-    let guests = [1, 2].map(|number| RestoredLease { id: id(number), ttl_ms: 200, until_ms: None });
+    let guests =
+        [1, 2].map(|number| RestoredLease { id: id(number), ttl_ms: 200, until_ms: None, owner: None });
     run(&mut cluster, step(Restore::Leases(guests.into())));
     for number in [1, 2] {
         assert!(matches!(run(&mut cluster, put(number, 1)), ReplyBody::Outcome(Outcome::Put { .. })));

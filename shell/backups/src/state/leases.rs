@@ -6,7 +6,7 @@ use keyspace::{
     commit::{CommitState, Footprint},
     lease, restore,
 };
-use types::{LeaseId, Problem, limits::LEASE_TTL_MS_MIN};
+use types::{ClusterVersion, Feature, LeaseId, Problem, limits::LEASE_TTL_MS_MIN};
 
 use super::redis;
 use crate::{
@@ -21,7 +21,13 @@ pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), Exp
     lease::leases(rows, group, None, &mut |id, record| {
         // With its list, a restored lease cannot end without its guests.
         result = lease::listed_guests(rows, group, id).map(|guests| {
-            records.push(&Lease { id: id.0, ttl_ms: record.ttl_ms, until_ms: record.until_ms, guests })
+            records.push(&Lease {
+                id: id.0,
+                ttl_ms: record.ttl_ms,
+                until_ms: record.until_ms,
+                guests,
+                owner: record.owner,
+            })
         });
         result == Ok(true)
     })?;
@@ -89,7 +95,9 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: &Section)
     }
     // The lease of an expiry ends at its time of day. No timer exceeds the time to live.
     let now_ms = target.node.reached_wall_ms();
+    let has_owners = target.node.cluster_version().has(Feature::LeaseOwners);
     for lease in &mut leases {
+        lease.owner = lease.owner.filter(|_| has_owners);
         let left_ms = lease.until_ms.map_or(u64::MAX, |until_ms| until_ms.saturating_sub(now_ms));
         lease.ttl_ms = lease.ttl_ms.min(left_ms.max(LEASE_TTL_MS_MIN));
     }

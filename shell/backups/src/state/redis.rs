@@ -165,7 +165,10 @@ pub(crate) fn visit_leased(
             id += shards;
         }
         let ttl_ms = deadline.clock_ms.saturating_sub(clock_ms).clamp(LEASE_TTL_MS_MIN, i64::MAX as u64);
-        Ok(visit(Row { lease: id, ..row }, Lease { id, ttl_ms, until_ms: Some(deadline.wall_ms), guests: 0 }))
+        Ok(visit(
+            Row { lease: id, ..row },
+            Lease { id, ttl_ms, until_ms: Some(deadline.wall_ms), guests: 0, owner: None },
+        ))
     })
 }
 

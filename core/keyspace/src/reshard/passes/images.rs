@@ -265,8 +265,12 @@ impl Images {
         Ok(lease.map(|lease| {
             let least_ms = self.earlier_pause.map(|pause| pause.least_end_ms(&lease, view.clock_ms));
             let ends_ms = lease.ends_ms.zip(least_ms).map(|(ends_ms, least_ms)| ends_ms.max(least_ms));
-            let image = Some(LeaseImage { ttl_ms: lease.ttl_ms, ends_ms });
-            (id.shard(self.to.shards), PassChange::Lease { id, image })
+            let image = LeaseImage { ttl_ms: lease.ttl_ms, ends_ms };
+            let change = match lease.owner {
+                Some(owner) => PassChange::OwnedLease { id, image, owner },
+                None => PassChange::Lease { id, image: Some(image) },
+            };
+            (id.shard(self.to.shards), change)
         }))
     }
 

@@ -261,7 +261,10 @@ impl Receiver<'_> {
                     let metas = replaced.map_or([None; 2], |(_, metas)| metas);
                     metas.map(|meta| meta.map_or(0, |meta| piece_digest(&key, piece, meta.value_hash)))
                 }
-                PassChange::Lease { id, image } => self.replace_lease(id, image, clocks)?,
+                PassChange::Lease { id, image } => self.replace_lease(id, image, None, clocks)?,
+                PassChange::OwnedLease { id, image, owner } => {
+                    self.replace_lease(id, Some(image), Some(owner), clocks)?
+                }
                 PassChange::Guest { id, shard, is_removal } => {
                     self.records.count_guest_key(id, shard, is_removal)?;
                     let own = PassChange::Guest { id, shard, is_removal: false }.digest();
@@ -431,6 +434,7 @@ impl Receiver<'_> {
         &mut self,
         id: LeaseId,
         image: Option<LeaseImage>,
+        owner: Option<lease::LeaseOwner>,
         clocks: ClockPair,
     ) -> Result<[u128; 2], StoreError> {
         let digest = |records: &Records<'_>| {
@@ -444,7 +448,7 @@ impl Receiver<'_> {
             granted,
             until_ms: None,
             ends_ms: ends_ms.map(|ends_ms| clocks.own(ends_ms)),
-            owner: None,
+            owner,
         });
         self.counting_guests([Some(id), None], |records| records.replace_copy(id, new))?;
         Ok([old, digest(&self.records)?])

@@ -15,6 +15,7 @@ use types::{
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::{
+    lease::LeaseOwner,
     program::Piece,
     restore::{RECORDS_MAX, check},
     validate::validate_key,
@@ -82,6 +83,8 @@ pub enum PassChange {
     Place { key: Bytes, image: KeyImage },
     /// The sender's last change. The old shard has assigned no lease ID above the floor, and has served until `open_ms`.
     Close { lease_floor: u64, open_ms: u64 },
+    /// Grants a lease that belongs to a user. Such leases exist from cluster version 13 on.
+    OwnedLease { id: LeaseId, image: LeaseImage, owner: LeaseOwner },
 }
 
 /// A key with everything but the pieces of its collection.
@@ -171,7 +174,9 @@ impl PassChange {
                 key_digest(key, &it.meta(), marks)
             }
             PassChange::Piece { key, piece, value: Some(value) } => piece_digest(key, *piece, xxh3_64(value)),
-            PassChange::Lease { id, image: Some(image) } => lease_digest(*id, image.ttl_ms),
+            PassChange::Lease { id, image: Some(image) } | PassChange::OwnedLease { id, image, .. } => {
+                lease_digest(*id, image.ttl_ms)
+            }
             PassChange::Guest { id, shard, is_removal: false } => {
                 digest_of(&(id.0, *shard, ())).rotate_left(1)
             }
@@ -191,7 +196,9 @@ impl PassChange {
             PassChange::Piece { key, piece, .. } => {
                 PassChange::Piece { key: key.clone(), piece: *piece, value: None }
             }
-            &PassChange::Lease { id, .. } => PassChange::Lease { id, image: None },
+            &PassChange::Lease { id, .. } | &PassChange::OwnedLease { id, .. } => {
+                PassChange::Lease { id, image: None }
+            }
             &PassChange::Guest { id, shard, .. } => PassChange::Guest { id, shard, is_removal: true },
             PassChange::Stream(change) => PassChange::Stream(change.removal()),
             _ => return None,
@@ -217,7 +224,10 @@ impl PassChange {
             PassChange::Close { lease_floor, .. } => {
                 check("the floor of lease IDs", *lease_floor, 0..=LEASE_ID_MAX)
             }
-            PassChange::Lease { .. } | PassChange::Stream(_) | PassChange::Compare { .. } => Ok(()),
+            PassChange::Lease { .. }
+            | PassChange::OwnedLease { .. }
+            | PassChange::Stream(_)
+            | PassChange::Compare { .. } => Ok(()),
         }
     }
 }

@@ -87,7 +87,12 @@ fn backup(rows: &MemoryRows, group: GroupId) -> Vec<Restore> {
     let times = leases.iter().map(|(id, _)| LeaseTime { id: *id, remaining_ms: 10 }).collect();
     let leases = leases
         .iter()
-        .map(|(id, record)| RestoredLease { id: *id, ttl_ms: record.ttl_ms, until_ms: record.until_ms })
+        .map(|(id, record)| RestoredLease {
+            id: *id,
+            ttl_ms: record.ttl_ms,
+            until_ms: record.until_ms,
+            owner: record.owner,
+        })
         .collect();
     let mut steps = vec![Restore::Begin { revision: ABOVE, replaces: false }, Restore::Leases(leases)];
     steps.extend(restored.chunks(2).map(|rows| Restore::Rows(rows.to_vec())));
@@ -185,7 +190,9 @@ proptest! {
 
 #[test]
 fn a_rejected_record_is_named_with_its_value_and_limits() {
-    let lease = |id, ttl_ms| Restore::Leases(vec![RestoredLease { id: LeaseId(id), ttl_ms, until_ms: None }]);
+    let lease = |id, ttl_ms| {
+        Restore::Leases(vec![RestoredLease { id: LeaseId(id), ttl_ms, until_ms: None, owner: None }])
+    };
     let row = |create_revision, version| {
         let row = storage::Row { create_revision, mod_revision: 5, version, lease: None, value: Vec::new() };
         Restore::Rows(vec![RestoredRow { key: b"k\n".to_vec(), row, queued: false }])

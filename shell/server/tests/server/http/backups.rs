@@ -123,7 +123,10 @@ async fn records_with_numbers_that_no_shard_can_continue_are_refused() {
         assert!(refused["detail"].as_str().unwrap().contains(&number), "{refused}");
         assert_eq!(get(&node, "/v1/keyspaces/default/keys/a", &[]).await.status(), StatusCode::NOT_FOUND);
     }
-    let lease = Section::of(Kind::Leases, &Lease { id: u64::MAX, ttl_ms: 60_000, until_ms: None, guests: 0 });
+    let lease = Section::of(
+        Kind::Leases,
+        &Lease { id: u64::MAX, ttl_ms: 60_000, until_ms: None, guests: 0, owner: None },
+    );
     problem(send_section(lease).await, 400, "INVALID_ARGUMENT").await;
 
     assert_eq!(send_section(rows(5_000_000_000, 1)).await.status(), StatusCode::OK);
