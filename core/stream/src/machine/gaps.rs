@@ -25,6 +25,17 @@ impl Rows<'_> {
         Ok(gap.is_some_and(|gap| gap.end == gap.marker))
     }
 
+    /// The lowest offset from which only recorded gaps and their markers lead to `next`.
+    pub fn before_gaps(&self, place: Place, mut next: u64) -> Step<u64> {
+        while let Some(gap) = self.first(key::gap(place, next.saturating_sub(1)).onwards(2))?
+            && gap.start < next
+            && (next <= gap.end || gap.end == gap.marker)
+        {
+            next = gap.start;
+        }
+        Ok(next)
+    }
+
     /// The answer to [`crate::Query::EndsInGap`]. The gap of a partition that the shard has lost wholly has no row, and
     /// shows as offsets without a segment.
     pub fn ends_in_any_gap(&self, log: &Log, next: u64) -> Step<bool> {

@@ -42,6 +42,9 @@ impl Machine<'_> {
         let (start, end) = (log.start, log.stable());
         let offset = before.unwrap_or(end);
         require(offset <= end, Refusal::OutOfRange { offset, start, end })?;
+        // A reader before a gap has missed nothing, so the start passes the gap only with a later record.
+        let offset =
+            if self.rules >= RuleSet::Sixth { self.rows.before_gaps(log.place, offset)? } else { offset };
         self.raise_start(&mut log, offset)?;
         if log.start == log.end {
             self.close_segment(&mut log);

@@ -495,6 +495,24 @@ fn retention_passes_the_gap_of_a_restore_only_with_a_later_record() {
 }
 
 #[test]
+fn a_trim_passes_the_gap_of_a_restore_only_with_a_later_record() {
+    let (original, _) = Replica::with(Contract::default());
+    original.append(&vec![record("old", None); 5], Codec::None);
+    let (copy, at) = (Replica::empty(1_000), Partition::new("s", 0));
+    original.export(&BTreeSet::new()).iter().for_each(|section| send(&copy, section).unwrap());
+    assert_eq!(step(&copy, RestoreStep::FinishWithGaps), Ok(ChangeResult::Done));
+    let trim = || run(&copy, Change::Trim { at: at.clone(), before: None }).unwrap();
+    trim();
+    assert!(matches!(fetch(&copy, &at, 0, true), Err(Refusal::OutOfRange { start: 5, .. })));
+    copy.append(&[record("new", None)], Codec::None);
+    assert_eq!(done(consume::read(&copy, &at, 5, ALL)).unwrap().records.len(), 1);
+    trim();
+    assert!(
+        matches!(fetch(&copy, &at, 5, true), Err(Refusal::OutOfRange { start, end, .. }) if start == end)
+    );
+}
+
+#[test]
 fn known_closed_segments_come_without_their_batches() {
     let replica = with_records();
     let of_kind = |sections: &[Section], kind| -> Vec<Section> {
