@@ -23,7 +23,7 @@ mod tests;
 
 pub use contents::{Contents, KeyspaceContent, ShardContent};
 pub use kind::{Kind, Subject, Window};
-pub use numbers::REVISIONS_SKIPPED;
+pub use numbers::{REVISIONS_SKIPPED, number_of_time};
 pub use records::{
     Abort, End, IdempotencyRecord, Lease, LeaseTime, LocalCopy, Omission, Origin, Row, Shard, ShardEnd,
     Start, Users,

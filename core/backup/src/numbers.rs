@@ -9,6 +9,14 @@ use crate::{Lease, Row, Shard, ShardEnd};
 /// than the backup's, of changes that are lost now. etcd recommends the same number for the same purpose.
 pub const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 
+/// Latest time that counts, in the year 2112. A wrong clock thus leaves the numbers below 2^53.
+const TIME_US_MAX: u64 = 1 << 52;
+
+/// The number from which a restore or a recovery continues at a time of day: the Unix time in microseconds.
+pub fn number_of_time(wall_ms: u64) -> u64 {
+    wall_ms.saturating_mul(1_000).min(TIME_US_MAX)
+}
+
 /// Highest revision or version.
 const COUNT_MAX: u64 = u64::MAX / 2;
 

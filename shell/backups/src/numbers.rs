@@ -4,13 +4,11 @@
 //! clusters, of which no state remains. So the numbers continue from the Unix time in microseconds, which rises faster
 //! than any shard's numbers, and stays exact in JSON.
 
-use backup::REVISIONS_SKIPPED;
+use backup::{REVISIONS_SKIPPED, number_of_time};
 use types::{ClusterVersion, Feature, Problem};
 
 use crate::{restore::Target, state::transactions};
 
-/// Latest time that counts, in the year 2112. A wrong clock thus leaves the numbers below 2^53.
-const TIME_US_MAX: u64 = 1 << 52;
 /// Microseconds in which the first number rises by one, while the saved number is too high for the time itself.
 const SLOW_STEP_US: u64 = 10;
 
@@ -34,6 +32,6 @@ impl Target<'_> {
     pub(crate) async fn restore_time(&self) -> Result<RestoreTime, Problem> {
         let counts = self.node.cluster_version().has(Feature::SkippedRevisions)
             && !transactions::is_reshard(self).await?;
-        Ok(RestoreTime(counts.then(|| self.node.wall_ms().saturating_mul(1_000).min(TIME_US_MAX))))
+        Ok(RestoreTime(counts.then(|| number_of_time(self.node.wall_ms()))))
     }
 }

@@ -44,7 +44,7 @@ use crate::{
     validate::{invalid, validate_key},
 };
 
-pub use backup::REVISIONS_SKIPPED;
+pub use backup::{REVISIONS_SKIPPED, number_of_time};
 pub use freeze::{FreezeRow, FreezeStep};
 
 /// Most records of one command. It bounds the time to apply the command.

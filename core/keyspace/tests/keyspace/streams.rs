@@ -255,6 +255,7 @@ impl Shard {
             revision: 1_000,
             has_streams: true,
             by: 1_000,
+            floor: 0,
             records_gaps: false,
             ids_from: 0,
             wall_ms: self.now.wall_ms,

@@ -13,7 +13,7 @@
 //! stays when its contract is altered.
 
 use keyspace::{Query, Txn};
-use storage::{ReadRows, Row, Store};
+use storage::{ReadRows, Row, Store, StoreError};
 use types::{
     ClusterVersion, ErrorCode, Feature, GroupId, Problem,
     contract::{Read, Replication},
@@ -39,6 +39,20 @@ const DELETED_REVISION: &str = "keyspaces/deleted-revision";
 const PROBE_MS: u64 = 1_000;
 /// Changes that a keyspace may accept beyond the revision that its deletion has read.
 const UNSEEN_CHANGES_MAX: u64 = 10_000_000;
+
+/// The row of the meta group with the last recovery's [floor](crate::recovery::Plan::floor): 8 bytes, big-endian.
+const RECOVERY_FLOOR: &[u8] = b"recovery-floor";
+
+/// The key and the value that record a recovery's floor.
+pub(crate) fn recovery_floor_row(floor: u64) -> (Vec<u8>, Vec<u8>) {
+    (RECOVERY_FLOOR.to_vec(), floor.to_be_bytes().to_vec())
+}
+
+/// The floor of the last recovery, for keyspaces without a log; 0 if it had none.
+pub(crate) fn recovery_floor(store: &Store) -> Result<u64, StoreError> {
+    let row = store.get(GroupId::META, RECOVERY_FLOOR)?;
+    Ok(row.and_then(|row| row.value.first_chunk().copied()).map_or(0, u64::from_be_bytes))
+}
 
 /// The row of the fact [`DELETED`]. A recovery from a lost majority writes it too.
 pub(crate) fn deleted_key() -> Vec<u8> {

@@ -16,6 +16,7 @@ use types::{GroupId, limits::RESERVED_KEY_PREFIX, rows::PaxosRow};
 use super::{AcceptorError, PaxosGroups, deletions::Deletions};
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
+    catalog::first_revisions::recovery_floor,
     disk::own_log::RowChange,
     engine::EngineContext,
 };
@@ -63,7 +64,7 @@ impl PaxosGroups {
         let recoveries = context.directory.topology().recoveries_of(group);
         if recoveries > 0 {
             let first = context.directory.of_group(group).map_or(0, |keyspace| keyspace.revisions_from);
-            found.revisions_above = first + recoveries * RECOVERY_JUMP;
+            found.revisions_above = (first + recoveries * RECOVERY_JUMP).max(recovery_floor(context.store)?);
         }
         let generation = context.directory.topology().generation();
         let known = self.topologies.get(&group).and_then(|known| known.generation_began);

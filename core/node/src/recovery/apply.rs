@@ -197,6 +197,7 @@ impl Survivor<'_> {
                 revision,
                 has_streams: keyspace.is_some(),
                 by: self.plan.jump,
+                floor: self.plan.floor.unwrap_or(0),
                 records_gaps: version.has(Feature::RecoveryGaps),
                 ids_from,
                 wall_ms: self.plan.request.wall_ms,
@@ -236,6 +237,7 @@ impl Survivor<'_> {
         rows.extend(
             plan.placements.iter().map(|(group, shard)| (placements::key(*group), placements::encode(shard))),
         );
+        rows.extend(plan.floor.map(first_revisions::recovery_floor_row));
         if !inspect::cluster_version(store)?.has(Feature::NodeChanges)
             && let Command::Put { key, value, .. } = records::raise_version(Feature::NodeChanges.since(), 0)
         {

@@ -68,6 +68,9 @@ pub struct Inspection {
     /// The cuts of the standby side at the end of the survivor's log, without their revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cuts: Option<StandbyCuts>,
+    /// Whether the cluster's version lets restores and recoveries continue their numbers from the time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_to_time: bool,
 }
 
 /// A keyspace's record in the meta group.
@@ -174,6 +177,7 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
     let cuts = (cuts.revision > 0).then_some(StandbyCuts { revision: 0, ..cuts });
     // An earlier release may have to read this inspection.
     let has_marks = cluster_version(&store)?.has(Feature::Standby);
+    let skips_to_time = cluster_version(&store)?.has(Feature::SkippedRevisions);
     let mut items_left = cluster_version(&store)?.has(Feature::RecoveryGaps).then_some(BASELINE_ITEMS_MAX);
     let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);
     let with_log = seen.values().filter(|keyspace| keyspace.contract.replication == Replication::Raft);
@@ -216,6 +220,7 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
         placements,
         own_replicas,
         cuts,
+        skips_to_time,
     })
 }
 

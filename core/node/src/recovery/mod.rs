@@ -13,7 +13,7 @@
 //! Guarantee G-RECOVERY: a write is kept if any survivor knows that it was committed, unless it follows the cut of a
 //! `promotion`. A keyspace whose survivors are a quorum loses no committed write.
 //! Each revision, offset, ID and fencing token that is assigned after the recovery is
-//! above those from before, unless the source was behind by [`Plan::jump`] or more.
+//! above those from before, unless the source was behind by [`Plan::jump`] or more, and these were above [`Plan::floor`].
 //!
 //! The source's last entries may be a deposed leader's, whose numbers the lost nodes gave to other writes. Unless
 //! the survivors are a quorum, the [unconfirmed entries](GroupPlan::unconfirmed_entries) therefore take effect with

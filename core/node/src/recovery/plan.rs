@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use keyspace::restore::REVISIONS_SKIPPED;
+use keyspace::restore::{REVISIONS_SKIPPED, number_of_time};
 use serde::{Deserialize, Serialize};
 use types::{
     GroupId, NodeId, Replica, Topology,
@@ -82,6 +82,9 @@ pub struct Plan {
     pub lost: Vec<NodeId>,
     /// Distance by which the indexes, revisions, offsets and IDs of Raft groups jump.
     pub jump: u64,
+    /// The number that the revisions, offsets and IDs of keyspaces reach at least, from cluster version 13 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub floor: Option<u64>,
     /// The meta group, and then each keyspace that exists after the recovery.
     pub keyspaces: Vec<KeyspacePlan>,
     /// Keyspaces that a survivor lists, and that the meta group's source has deleted or never created.
@@ -208,9 +211,12 @@ fn plan_by(
     let is_repeated = request.undone > 0 || inspections.iter().any(|found| found.disks.is_removed);
     let has_copies = inspections.iter().any(|found| disks::is_old_copy(found, &inspections));
     let undone = usize::from(request.undone).max(usize::from(is_repeated || has_copies));
+    let jump = jump(&inspections, undone, request);
+    let floor = floor(&inspections, jump, request);
     let planner = Planner {
         inspections: &inspections,
-        jump: jump(&inspections, undone, request),
+        jump,
+        floor,
         #[cfg(feature = "planted")]
         planted: request.planted,
     };
@@ -275,7 +281,7 @@ fn plan_by(
     let dropped = listed.filter(|listed| known.keyspaces.iter().all(|kept| kept.name != listed.name));
     let dropped_keyspaces =
         BTreeSet::from_iter(dropped.map(|listed| listed.name.clone())).into_iter().collect();
-    let (jump, topology) = (planner.jump, planner.topology(known, meta.revision, undone));
+    let topology = planner.topology(known, meta.revision, undone);
     let placements = planner.placements(known, &raft_groups, &topology);
     let kept_time_ms = promotion::kept_time_ms(known, &raft_groups, rules).filter(|_| is_promotion);
     let request = request.clone();
@@ -283,6 +289,7 @@ fn plan_by(
         format: FORMAT,
         lost,
         jump,
+        floor,
         keyspaces,
         dropped_keyspaces,
         raft_groups,
@@ -367,6 +374,13 @@ fn jump(inspections: &[Inspection], undone: usize, _request: &PlanRequest) -> u6
     JUMP << (earlier + undone).min(DOUBLINGS_MAX)
 }
 
+/// The survivors may have missed a restore, whose numbers continued from the time. The first recovery stays at the time,
+/// so that a later restore is above it. Further recoveries add their doublings, which cover a clock that is behind.
+fn floor(inspections: &[Inspection], jump: u64, request: &PlanRequest) -> Option<u64> {
+    let doublings = jump.checked_sub(JUMP)?;
+    inspections.iter().any(|found| found.skips_to_time).then(|| number_of_time(request.wall_ms) + doublings)
+}
+
 /// Number of the recoveries that a topology knows, including undone recoveries.
 pub(super) fn recoveries(topology: &Topology) -> usize {
     topology.stages.iter().filter(|stage| stage.is_recovery).count()
@@ -375,6 +389,7 @@ pub(super) fn recoveries(topology: &Topology) -> usize {
 struct Planner<'a> {
     inspections: &'a [Inspection],
     jump: u64,
+    floor: Option<u64>,
     #[cfg(feature = "planted")]
     planted: Option<types::Planted>,
 }
@@ -480,6 +495,8 @@ impl<'a> Planner<'a> {
         // Of two logs that end in the same term, one is a prefix of the other. Only then is a commit index shared.
         let alike = self.replicas(group).filter(|(_, other)| other.last_term == own.last_term);
         let commit_index = alike.map(|(_, other)| other.commit_index).max().unwrap_or(0);
+        // No restore skips the meta group's revisions, and the IDs of groups are multiples of them.
+        let floor = self.floor.filter(|_| group != GroupId::META).unwrap_or(0);
         GroupPlan {
             source: source.replica,
             last_index: own.last_index,
@@ -492,7 +509,7 @@ impl<'a> Planner<'a> {
             missing_bytes: own.missing_bytes,
             index: highest(|other| other.last_index) + self.jump,
             term: highest(|other| other.term).max(first_term) + self.jump.div_ceil(JUMP_PER_TERM),
-            revision: highest(|other| other.revision).max(revisions_from) + self.jump,
+            revision: (highest(|other| other.revision).max(revisions_from) + self.jump).max(floor),
         }
     }
 

@@ -24,6 +24,9 @@ use types::{
 use super::keyspaces::{call, created};
 use crate::cluster::{Answer, CLUSTER, Cluster, get, put};
 
+/// The time of each recovery, 100 s after the start of its cluster.
+const WALL_MS: u64 = 1_700_000_100_000;
+
 /// The disks of a stopped cluster.
 pub(super) struct Disks(BTreeMap<NodeId, MemFiles>, Topology);
 
@@ -62,7 +65,7 @@ impl Disks {
     /// The plan in which all other nodes are lost, as it is read from its file.
     pub fn plan(&self, survivors: &[NodeId]) -> Result<Plan, RecoveryError> {
         let lost = self.0.keys().copied().filter(|node| !survivors.contains(node)).collect();
-        let plan = recovery::plan(&self.inspect(survivors), &PlanRequest::new(lost, 1_700_000_100_000))?;
+        let plan = recovery::plan(&self.inspect(survivors), &PlanRequest::new(lost, WALL_MS))?;
         Ok(serde_json::from_str(&serde_json::to_string(&plan).expect("it is plain data"))
             .expect("it is a plan"))
     }
@@ -249,7 +252,8 @@ fn offsets_jump_and_transactional_ids_are_forgotten() {
     assert_eq!(append(&mut cluster, leader), 1);
 
     let plan = recover(&mut cluster, &[survivor]);
-    assert_eq!(append(&mut cluster, survivor), 1 + plan.jump);
+    let floor = plan.floor.expect("the cluster has the newest version");
+    assert_eq!(append(&mut cluster, survivor), floor);
     let commit = Change::End { by: by.clone(), commit: true, bumps: false };
     assert_eq!(change(&mut cluster, survivor, commit), Err(Refusal::UnknownProducer));
     assert!(init(&mut cluster, survivor).id > by.producer.id);
@@ -263,7 +267,7 @@ fn offsets_jump_and_transactional_ids_are_forgotten() {
     let batches = located.load().remove(0).expect("the offset is in range").batches;
     let headers = batches.iter().map(|batch| Header::parse(batch).expect("it is a batch"));
     let found: Vec<(u64, bool)> = headers.map(|header| (header.base_offset, header.is_control())).collect();
-    assert_eq!(found, [(plan.jump, true), (plan.jump + 1, false)]);
+    assert_eq!(found, [(floor - 1, true), (floor, false)]);
 }
 
 #[test]
@@ -304,13 +308,15 @@ fn the_entries_of_a_deposed_leader_get_numbers_above_the_jump() {
 
     let plan = recover(&mut cluster, &[deposed]);
     assert!(plan.keyspaces[1].risks.iter().any(|risk| risk.contains("new revisions, tokens and offsets")));
-    assert_eq!(token(cluster.call(deposed, enter(first))), lost_token + plan.jump);
+    let floor = plan.floor.expect("the cluster has the newest version");
+    let distance = floor - plan.raft_groups[&plan.keyspaces[1].group].last_revision;
+    assert_eq!(token(cluster.call(deposed, enter(first))), lost_token + distance);
     let ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) =
         cluster.call(deposed, get("doubted")).expect("it is read").body
     else {
         panic!("the entry has no effect")
     };
-    assert_eq!([row.create_revision, row.mod_revision], [lost_revision + plan.jump; 2]);
+    assert_eq!([row.create_revision, row.mod_revision], [lost_revision + distance; 2]);
     let parts = vec![FetchPart { at: Partition::new("s", 0), offset: 0, max_bytes: u64::MAX }];
     let fetch = Fetch { parts, min_bytes: 1, wait_ms: 0, max_bytes: u64::MAX, committed: true };
     let ReplyBody::Records(located) = cluster.call(deposed, Op::Fetch(fetch)).expect("it is read").body
@@ -320,7 +326,7 @@ fn the_entries_of_a_deposed_leader_get_numbers_above_the_jump() {
     let batches = located.load().remove(0).expect("the offset is in range").batches;
     let headers = batches.iter().map(|batch| Header::parse(batch).expect("it is a batch"));
     let found: Vec<(u64, bool)> = headers.map(|header| (header.base_offset, header.is_control())).collect();
-    assert_eq!(found, [(plan.jump - 1, false), (plan.jump, true)]);
+    assert_eq!(found, [(floor - 1, false), (floor, true)]);
 }
 
 #[test]
@@ -514,7 +520,7 @@ fn an_undone_recovery_returns_the_lost_writes_and_repeats_no_revision() {
 
     cluster.kill(survivor);
     disks.0.insert(survivor, copy);
-    let request = PlanRequest { undone: 1, ..PlanRequest::new(Vec::new(), 0) };
+    let request = PlanRequest { undone: 1, ..PlanRequest::new(Vec::new(), WALL_MS) };
     let plan = recovery::plan(&disks.inspect(&all), &request).expect("the numbers must jump");
     all.iter().for_each(|node| assert_eq!(disks.apply(*node, &plan), Ok(ApplyOutcome::Applied)));
     disks.start(&mut cluster, &all);

@@ -145,6 +145,13 @@ impl Shop {
         self.node = self.survivor;
         recover(&mut self.cluster, &[self.survivor]).jump
     }
+
+    /// Returns the offset that follows the gap of a partition with this end, and the gap's marker.
+    fn recover_at(&mut self, end: u64) -> u64 {
+        self.node = self.survivor;
+        let plan = recover(&mut self.cluster, &[self.survivor]);
+        (end + plan.jump).max(plan.floor.unwrap_or(0))
+    }
 }
 
 fn append(partition: u32) -> Change {
@@ -171,12 +178,12 @@ fn a_delivery_commits_only_if_its_records_are_kept() {
         (0..3).for_each(|partition| drop(shop.change(append(partition)).expect("it is kept")));
         shop.lose_from_now();
         (0..3).for_each(|partition| drop(shop.change(append(partition)).expect("it is lost")));
-        let jump = shop.recover();
+        let next = shop.recover_at(1);
         for partition in 0..3 {
             assert_eq!(shop.commit(partition, 0..2), Err(ErrorCode::Fenced), "{shards} shards");
             assert_eq!(shop.commit(partition, 0..1), Ok(true));
             assert_eq!(shop.commit(partition, 1..2), Err(ErrorCode::Fenced));
-            assert_eq!(shop.commit(partition, 1..1 + jump), Ok(true));
+            assert_eq!(shop.commit(partition, 1..next), Ok(true));
         }
     }
 }
@@ -185,9 +192,9 @@ fn a_delivery_commits_only_if_its_records_are_kept() {
 fn a_delivery_of_a_moved_record_is_refused() {
     let mut shop = Shop::with_shards(1);
     shop.leave_unconfirmed([change(append(0))]);
-    let jump = shop.recover();
+    let next = shop.recover_at(0);
     assert_eq!(shop.commit(0, 0..1), Err(ErrorCode::Fenced));
-    assert_eq!(shop.commit(0, 0..jump), Ok(true));
+    assert_eq!(shop.commit(0, 0..next), Ok(true));
 }
 
 fn take(max: u64, bounds: Option<(u64, Vec<(u32, stream::Bounds)>)>) -> Change {
@@ -235,9 +242,9 @@ fn unconfirmed_takes_choose_the_same_jobs_which_then_follow_their_records() {
     let mut shop = Shop::with_workers(1);
     shop.change(append(0)).expect("it is kept");
     shop.leave_unconfirmed([take(9, None), append(0), take(9, None)].map(change));
-    let jump = shop.recover();
+    let next = shop.recover_at(1);
     let [(kept, first), (moved, second)] = &shop.running(0)[..] else { panic!("not two takes") };
-    assert_eq!((kept, moved), (&(0..1), &(jump..jump + 1)));
+    assert_eq!((kept, moved), (&(0..1), &(next - 1..next)));
     assert_eq!([shop.ack(0, 0, *first), shop.ack(0, 1, *second)], [true, false]);
 }
 
@@ -281,9 +288,9 @@ fn a_kept_claim_of_lost_records_does_not_end_the_next_delivery_in_the_gap() {
     let at = Partition::new("s", partition);
     shop.change(Change::Claim { group: "g".into(), at, token, until: 2, purpose }).expect("it is kept");
     shop.cluster.run_ms(500);
-    let jump = shop.recover();
+    let next = shop.recover_at(1);
     assert_eq!(shop.commit(partition, 0..2), Err(ErrorCode::Fenced));
-    assert_eq!(offer(&mut shop).until, 1 + jump);
+    assert_eq!(offer(&mut shop).until, next);
 }
 
 #[test]
@@ -304,11 +311,11 @@ fn the_retry_of_an_unconfirmed_write_gets_its_new_numbers() {
         once("append", change(append(0))),
     ];
     shop.leave_unconfirmed(retries.clone());
-    let jump = shop.recover();
+    let next = shop.recover_at(0);
     let [paid, counted, entered, appended] = retries.map(|op| shop.outcome(op));
 
     let revision = shop.mod_revision("paid");
-    assert!(revision > jump);
+    assert!(revision.abs_diff(next) < 10);
     assert_eq!(paid, Outcome::Put { revision, create_revision: revision, version: 1 });
     let Outcome::Txn(TxnOutcome::Done { results, .. }) = counted else { panic!("{counted:?}") };
     let create_revision = shop.mod_revision("count");
@@ -318,7 +325,7 @@ fn the_retry_of_an_unconfirmed_write_gets_its_new_numbers() {
     let Outcome::Stream { result: Ok(ChangeResult::Appended(positions)), .. } = appended else {
         panic!("no append")
     };
-    assert_eq!(positions[0].offset, Some(jump - 1));
+    assert_eq!(positions[0].offset, Some(next - 1));
     let other = shop.body(once("put", put("paid", "2"))).expect_err("the key is used");
     assert_eq!(other.code, ErrorCode::IdempotencyKeyReused);
 }
@@ -331,9 +338,9 @@ fn a_producer_stores_no_batch_twice_and_continues_after_lost_batches() {
         assert_eq!(shop.produce(producer, 0), Ok((0, false)));
         shop.lose_from_now();
         assert_eq!(shop.produce(producer, 1), Ok((1, false)));
-        let jump = shop.recover();
+        let next = shop.recover_at(1);
         assert_eq!(shop.produce(producer, 0), Ok((0, true)));
-        assert_eq!(shop.produce(producer, 2), Ok((1 + jump, false)));
+        assert_eq!(shop.produce(producer, 2), Ok((next, false)));
         assert_eq!(shop.produce(producer, 4), Err(Refusal::OutOfOrder { expected: 3 }));
     }
 }
@@ -343,9 +350,9 @@ fn the_retry_of_a_moved_batch_gets_its_new_offset() {
     let mut shop = Shop::with_shards(1);
     let producer = shop.producer(Change::NewProducer);
     shop.leave_unconfirmed([change(batch_of(producer, 0))]);
-    let jump = shop.recover();
-    assert_eq!(shop.produce(producer, 0), Ok((jump - 1, true)));
-    assert_eq!(shop.produce(producer, 3), Ok((jump + 1, false)));
+    let next = shop.recover_at(0);
+    assert_eq!(shop.produce(producer, 0), Ok((next - 1, true)));
+    assert_eq!(shop.produce(producer, 3), Ok((next + 1, false)));
 }
 
 #[test]
@@ -374,9 +381,9 @@ fn a_recovery_before_the_upgrade_keeps_the_effects_of_earlier_releases() {
     let producer = shop.producer(Change::NewProducer);
     shop.produce(producer, 0).expect("it is kept");
     shop.lose_from_now();
-    let jump = shop.recover();
+    let next = shop.recover_at(1);
     assert_eq!(shop.commit(0, 0..2), Ok(true));
-    assert_eq!(shop.produce(producer, 0), Ok((1 + jump, false)));
+    assert_eq!(shop.produce(producer, 0), Ok((next, false)));
 }
 
 #[test]

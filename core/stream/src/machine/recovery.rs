@@ -33,6 +33,8 @@ pub(super) fn emptied_membership(generation: i32) -> Bytes {
 pub struct Gaps {
     /// Distance by which offsets and IDs jump. A marker takes one of the offsets.
     by: u64,
+    /// The number that they reach at least.
+    floor: u64,
     /// The last ID that was assigned before the first gap.
     last_id: u64,
     /// First offset of each partition's gap; the highest number for a partition of another shard.
@@ -46,9 +48,25 @@ impl Gaps {
     ///
     /// # Errors
     /// If the rows cannot be read.
-    pub fn new(rows: &dyn ReadRows, group: GroupId, by: u64, is_recorded: bool) -> Result<Gaps, StoreError> {
+    pub fn new(
+        rows: &dyn ReadRows,
+        group: GroupId,
+        by: u64,
+        floor: u64,
+        is_recorded: bool,
+    ) -> Result<Gaps, StoreError> {
         let last_id = Rows::new(rows, group).get(&key::head())?.map_or(0, |head| head.last_id);
-        Ok(Gaps { by, last_id, starts: BTreeMap::new(), is_recorded })
+        Ok(Gaps { by, floor, last_id, starts: BTreeMap::new(), is_recorded })
+    }
+
+    /// An offset or an ID after the jump.
+    fn jumped(&self, number: u64) -> u64 {
+        number.saturating_add(self.by).max(self.floor)
+    }
+
+    /// The end of the gap that begins at `start`.
+    fn end_of(&self, start: u64) -> u64 {
+        self.jumped(start) - 1
     }
 
     /// Moves the end of each partition ahead that has no gap yet.
@@ -71,10 +89,10 @@ impl Gaps {
                 if self.is_recorded {
                     rows.put(
                         key::open_gap(place),
-                        &Gap { start: log.end, end: log.end + self.by - 1, marker: 0 },
+                        &Gap { start: log.end, end: self.end_of(log.end), marker: 0 },
                     );
                 }
-                log.end += self.by - 1;
+                log.end = self.end_of(log.end);
                 rows.put(key::log(place), &log);
             }
         }
@@ -161,11 +179,11 @@ impl<'a> Machine<'a> {
     }
 
     fn jump(&mut self, gaps: &Gaps) -> Step {
-        self.head.last_id += gaps.by;
+        self.head.last_id = gaps.jumped(self.head.last_id);
         self.head.version += gaps.by;
         if self.rows.shard() > 0 {
             let shard = self.rows.shard_row()?;
-            self.rows.put(key::shard(), &ShardRow { skipped: shard.skipped + gaps.by, ..shard });
+            self.rows.put(key::shard(), &ShardRow { skipped: gaps.jumped(shard.skipped), ..shard });
             self.strand_guests()?;
         }
         self.renumber_progress(gaps)?;
@@ -188,7 +206,7 @@ impl<'a> Machine<'a> {
                 if let Some(&start) = gaps.starts.get(&log.place).filter(|_| gaps.is_recorded) {
                     self.rows.put(
                         key::gap(log.place, log.end),
-                        &Gap { start, end: start + gaps.by - 1, marker: log.end },
+                        &Gap { start, end: gaps.end_of(start), marker: log.end },
                     );
                 }
                 self.close_segment(&mut log);
@@ -261,7 +279,7 @@ impl<'a> Machine<'a> {
             }
             let end = self.rows.log(progress.place)?.end;
             if let Some(committed) = &mut progress.committed {
-                let moved = committed.next.saturating_add(gaps.by - 1);
+                let moved = gaps.end_of(*start).saturating_add(committed.next.saturating_sub(*start));
                 if committed.next > *start && moved <= end {
                     committed.next = moved;
                 }

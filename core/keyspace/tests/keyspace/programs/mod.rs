@@ -295,6 +295,7 @@ fn the_end_of_a_lease_drops_pages_also_in_a_recovery() {
         revision: 100,
         has_streams: false,
         by: 1,
+        floor: 0,
         records_gaps: true,
         ids_from: 0,
         wall_ms: 0,
