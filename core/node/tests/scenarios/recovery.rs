@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use keyspace::{Command, Keys, LeaseCommand, LeaseOutcome, Outcome, QueryAnswer};
+use keyspace::{
+    Command, Keys, LeaseCommand, LeaseOutcome, Outcome, QueryAnswer, Restore,
+    restore::{RestoredRow, number_of_time},
+};
 use node::{
     CatalogOp, Input, Op, ReplyBody, WatchEvent, WatchRequest,
     lost_writes::LostItem,
@@ -10,7 +13,7 @@ use node::{
 };
 use proptest::prelude::*;
 use serde_json::Value;
-use storage::{Identity, MemFiles, PeerRecords, Store, StoreOptions, wal};
+use storage::{Identity, MemFiles, PeerRecords, Row, Store, StoreOptions, wal};
 use stream::{
     Change, ChangeResult, Fetch, FetchPart, GroupSummary, NewRecord, Partition, Refusal, Transactional,
     batch::Header,
@@ -268,6 +271,31 @@ fn offsets_jump_and_transactional_ids_are_forgotten() {
     let headers = batches.iter().map(|batch| Header::parse(batch).expect("it is a batch"));
     let found: Vec<(u64, bool)> = headers.map(|header| (header.base_offset, header.is_control())).collect();
     assert_eq!(found, [(floor - 1, true), (floor, false)]);
+}
+
+#[test]
+fn revisions_continue_above_a_restore_that_the_survivor_has_missed() {
+    let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
+    let paxos = Contract { replication: Replication::Paxos, ..Contract::default() };
+    created(call(&mut cluster, leader, "paxos", Op::Catalog(CatalogOp::Create(paxos))));
+    cluster.run_ms(400);
+    leave_behind(&mut cluster, followers[0]);
+    let restored = number_of_time(WALL_MS - 1_000);
+    let row =
+        Row { create_revision: restored, mod_revision: restored, version: 1, lease: None, value: Vec::new() };
+    let rows = vec![RestoredRow { key: "k".into(), row, queued: false }];
+    for (name, restore) in [("default", Restore::SkipTo(restored)), ("paxos", Restore::Rows(rows))] {
+        call(&mut cluster, leader, name, Op::Command(Command::Restore { shard: 0, restore }))
+            .expect("it is restored");
+    }
+    let write = |cluster: &mut Cluster, at| {
+        ["default", "paxos"].map(|name| outcome(call(cluster, at, name, put("k", "v"))).revision())
+    };
+    let lost = write(&mut cluster, leader);
+
+    recover(&mut cluster, &followers[..1]);
+    let later = write(&mut cluster, followers[0]);
+    assert!((0..2).all(|at| restored < lost[at] && lost[at] < later[at]), "{later:?} after {lost:?}");
 }
 
 #[test]
