@@ -103,6 +103,9 @@ pub struct Origin {
     /// The streams with a protection of their own.
     #[prost(string, repeated, tag = "4")]
     pub protected_streams: Vec<String>,
+    /// Tells the keyspace from deleted and later keyspaces of its name; 0 for the first, and up to release 0.7.0.
+    #[prost(uint64, tag = "5")]
+    pub generation: u64,
 }
 
 /// Facts about a shard that was read from one node's own copy, without a majority.

@@ -17,7 +17,7 @@ use quorate_api::keyspaces::{
 use tokio::time::Instant;
 use types::{
     Contract, ErrorCode, Receipt,
-    contract::{Changes, KeyHash},
+    contract::{Changes, KeyHash, check_name},
 };
 
 use super::{HttpProblem, RequestState, body, conditions, older_clients, options, params, path, receipt};
@@ -198,11 +198,20 @@ async fn delete(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Res
     let name = path::keyspace_alone(&uri)?;
     let version = conditions::of_contract(&headers)?.flatten();
     let op = CatalogOp::Delete { version };
-    let deleted = ask(&state, name.clone(), op, params::time_limit(&headers)?).await;
+    let time_limit = params::time_limit(&headers)?;
+    let deleted = ask(&state, name.clone(), op, time_limit).await;
     // A repetition completes a deletion that was interrupted here.
     let is_gone = deleted.as_ref().err().is_none_or(|problem| problem.code() == ErrorCode::KeyspaceNotFound);
     if is_gone && !keeps_access {
-        state.node()?.end_access_to(&name).await.map_err(|problem| {
+        let node = state.node()?;
+        // The end of the grants is last, since it may end the caller's own credential.
+        let ending = async {
+            if check_name(&name).is_ok() {
+                backup_service::end_generation(&node, name.clone(), Instant::now() + time_limit).await?;
+            }
+            node.end_access_to(&name).await
+        };
+        ending.await.map_err(|problem| {
             let message = format!("the keyspace is gone, but its grants may remain: {}", problem.message);
             types::Problem::unknown(problem.code, message, "repeat the deletion before you reuse the name")
         })?;

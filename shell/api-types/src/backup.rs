@@ -131,6 +131,9 @@ pub struct RestorePlan {
     /// takes effect only with its last section.
     #[serde(default)]
     pub admits_anybody: bool,
+    /// The cluster's ID, in hexadecimal.
+    #[serde(default)]
+    pub cluster: String,
 }
 
 /// A keyspace of a backup, compared with the cluster.
@@ -143,6 +146,10 @@ pub struct KeyspacePreparation {
     pub altered_contract: Contract,
     /// Whether the keyspace exists.
     pub exists: bool,
+    /// The Unix time in microseconds at which an earlier keyspace of this name was deleted with its grants. A backup
+    /// of this cluster with another `generation` is from a different keyspace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
     /// Whether the keyspace exists with this contract.
     pub has_contract: bool,
     /// A field that differs and cannot be changed. The keyspace must then be deleted, and created again.

@@ -1,4 +1,4 @@
-//! Gathers the facts for a restore's plan on a node.
+//! Gathers the facts for a restore's plan on a node, and records the deletions that the plan must know.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,15 @@ pub fn check_restore<'a>(
             existing.iter().map(|(target, contract)| stream_names(target, contract)).collect();
         let names = look_up_all(lookups).await.map_err(unchanged)?;
         facts.names = existing.iter().map(|(target, _)| target.keyspace.clone()).zip(names).collect();
-        let plan = facts.plan(contents, replace)?;
+        let mut plan = facts.plan(contents, replace)?;
+        let targets = Vec::from_iter(
+            contents.keyspaces.iter().map(|saved| Target { keyspace: saved.name.clone(), ..cluster.clone() }),
+        );
+        let lookups: Vec<_> = targets.iter().map(Target::generation).collect();
+        let generations = look_up_all(lookups).await.map_err(unchanged)?;
+        for (needs, generation) in plan.keyspaces.iter_mut().zip(generations) {
+            needs.generation = generation;
+        }
         // A deletion needs no shard, but a keyspace that stays would be emptied or restored only in part.
         let stays = |name: &str| {
             let mut planned = contents.keyspaces.iter().zip(&plan.keyspaces);
@@ -66,6 +74,19 @@ pub fn check_restore<'a>(
         }
         Ok(RestorePlan { admits_anybody: node.admits_anybody(), ..plan })
     })
+}
+
+/// Records a deletion that has ended a keyspace's grants, so that its backups are not restored into a later keyspace.
+///
+/// # Errors
+/// If the caller may not delete keyspaces, or the meta group does not respond.
+pub fn end_generation(
+    node: &NodeHandle,
+    keyspace: String,
+    deadline: Instant,
+) -> BoxFuture<'static, Result<(), Problem>> {
+    let calls = ServerCalls::new(node.under(vec![Need::Cluster(Action::Operate)]));
+    Box::pin(async move { calls.target(keyspace, String::new(), deadline).end_generation().await })
 }
 
 /// Fails unless every shard answers a read.

@@ -8,7 +8,7 @@ use backup::{
     redis_records::Functions,
     state_records::{Access, KafkaUsers, LostWrite},
 };
-use backups::{all, damaged, inconsistent, invalid};
+use backups::{all, damaged, generation_among, inconsistent, invalid};
 use futures_util::future::BoxFuture;
 use gateway::{
     NodeHandle, RestoredUsers, SavedUsers,
@@ -85,6 +85,7 @@ pub(crate) fn origin(
         is_enforced: record.is_enforced,
         is_protected: protections().any(|protected| protected.stream.is_none()),
         protected_streams: protections().filter_map(|protected| protected.stream.clone()).collect(),
+        generation: generation_among(facts, keyspace),
     })
 }
 

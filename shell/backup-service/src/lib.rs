@@ -10,7 +10,7 @@ mod running;
 pub mod stopped;
 
 pub use calls::ServerCalls;
-pub use check::check_restore;
+pub use check::{check_restore, end_generation};
 pub use cluster::{export_cluster, restore_cluster};
 pub use passes::work_on_pass;
 pub use running::{CLIENT_PAUSE_MAX, SectionStream, ShardRequest, export_pending, export_shard};

@@ -10,6 +10,7 @@ compile_error!("feature `planted` contains deliberate bugs: it needs debug asser
 mod calls;
 mod export;
 mod first_format;
+mod generation;
 mod hidden_fields;
 mod majority;
 mod notes;
@@ -25,6 +26,7 @@ pub mod withheld;
 pub use calls::{Call, NodeCalls, WriteCount};
 pub use export::{Authority, Emit, ExportError, ShardExport};
 pub use first_format::check_first_format;
+pub use generation::generation_among;
 pub use majority::Majority;
 pub use passes::{PassBudget, continue_pass};
 pub use restore::{Target, all, damaged, inconsistent, invalid, look_up_all, restore_shard};

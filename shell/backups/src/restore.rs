@@ -143,6 +143,7 @@ async fn take_head(
     let saved = text.map(|text| saved_contract(&target.keyspace, text)).transpose()?;
     target.node.admit_restore(target, is_raft).await?;
     target.begin(info).await?;
+    target.adopt_generation(&head).await?;
     if let (Some(saved), Some(release), Some(_)) = (saved, target.strict_release, &head.whole_contract) {
         skipped.extend(Box::pin(hidden_fields::restore(target, info, saved, release)).await?);
         // The keyspace may have been created again, and the mark names its group.

@@ -223,13 +223,14 @@ async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
             note(&format!("{loss}; the deletion drops them"), None);
         }
     }
+    let content = if args.keep_access { "data" } else { "data, grants and users" };
     if !args.yes {
-        confirm("keyspace", &args.name, "data")?;
+        confirm("keyspace", &args.name, content)?;
     }
     let call = keyspace.delete_keyspace();
     let call = if args.keep_access { call.parameter("keep_access", "true") } else { call };
     let found = change(call, args.if_version).await?;
-    say_result!(json, found.json(), "deleted keyspace {} with all its data", args.name);
+    say_result!(json, found.json(), "deleted keyspace {} with all its {content}", args.name);
     Ok(())
 }
 

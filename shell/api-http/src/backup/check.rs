@@ -48,5 +48,7 @@ async fn check(
         let step = "send the schema RestoreContents of GET /v1/openapi.json";
         HttpProblem::invalid(format!("the list of contents is invalid: {error}"), step)
     })?;
-    Ok(Json(backup_service::check_restore(&node, &contents, backup, replace, deadline).await?))
+    let mut plan = backup_service::check_restore(&node, &contents, backup, replace, deadline).await?;
+    plan.cluster = state.cluster().to_string();
+    Ok(Json(plan))
 }

@@ -2,9 +2,14 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
-use backup::KeyspaceContent;
+use backup::{KeyspaceContent, Start};
 use backups::plan::unalterable;
-use cli_support::{failure::Failure, progress::Progress, provisional::words::counted, streams::all_pages};
+use cli_support::{
+    failure::{Exit, Failure},
+    progress::Progress,
+    provisional::words::counted,
+    streams::all_pages,
+};
 use gateway::KEYSPACE_DEFAULT;
 use quorate::{
     Keyspace,
@@ -58,7 +63,8 @@ struct KeyspacePlan<'a> {
 }
 
 /// Leaves each keyspace without keys, except those of an interrupted restore, and with its contract from the backup.
-/// Returns a note for each keyspace that keeps streams or groups, and the listener for further signals.
+/// Returns a note for each keyspace that keeps streams or groups, and the listener for further signals. `start` is
+/// the backup's first record, unless the user has named the target, which may then be any keyspace.
 ///
 /// # Errors
 /// If a check fails, or the cluster rejects a contract. The error says which keyspaces were changed.
@@ -66,6 +72,7 @@ pub async fn prepare(
     target: &Target,
     wanted: &[KeyspaceRestore<'_>],
     cluster_kinds: BTreeSet<u32>,
+    start: Option<&Start>,
     restrictions: &Restrictions,
     changes: &mut Changes,
     json: bool,
@@ -94,6 +101,9 @@ pub async fn prepare(
             }
         }
         plans.push(KeyspacePlan { wanted, needs });
+    }
+    if let Some(start) = start {
+        plans.iter().try_for_each(|plan| plan.check_same_keyspace(&accepted.cluster, start))?;
     }
     for KeyspacePlan { wanted, .. } in plans.iter().filter(|plan| plan.needs.exists && !target.replaces()) {
         target.begin(wanted.content, wanted.name).await.map_err(|failure| Failure {
@@ -128,6 +138,10 @@ pub async fn prepare(
         let ended = interruption.guard(async { Ok(work.await) }).await;
         progress.finish();
         ended.map_err(|signal| plan.stopped(signal, &prepared, &progress))??;
+        // A second run after an interruption must recognize the keyspace that this run has created.
+        if start.is_some() && !plan.needs.exists && plan.other_generation().is_some() {
+            target.begin_generation(plan.wanted.content).await?;
+        }
         changes.add(plan.needs.changes.clone());
     }
     let note = |plan: &KeyspacePlan<'_>| {
@@ -136,10 +150,44 @@ pub async fn prepare(
             "keyspace {name} keeps its {kept}, which the backup lacks; they were not rolled back, but no group keeps its own offsets in a replaced stream"
         ))
     };
-    Ok((plans.iter().filter_map(note).collect(), interruption))
+    let lacks_users = restrictions.is_enforced && contents.section_kinds.is_empty() && start.is_some();
+    let without_grants = plans.iter().filter(|plan| lacks_users && !plan.needs.exists).map(|plan| {
+        let name = plan.wanted.name;
+        format!(
+            "keyspace {name} is restored without its grants, users and roles, which a deletion ends; give them again \
+             with `quorate user add` and `quorate role grant`"
+        )
+    });
+    Ok((plans.iter().filter_map(note).chain(without_grants).collect(), interruption))
 }
 
 impl<'a> KeyspacePlan<'a> {
+    /// The generation of the keyspace's name in the cluster, if the backup has another.
+    fn other_generation(&self) -> Option<u64> {
+        let saved = self.wanted.saved.origin.as_ref().map_or(0, |origin| origin.generation);
+        self.needs.generation.filter(|generation| *generation != saved)
+    }
+
+    /// Refuses a keyspace that has got its name after the deletion of the backup's keyspace, since it may have other
+    /// users. In another cluster than the backup's, only a deletion after the backup can have been that deletion.
+    fn check_same_keyspace(&self, cluster: &str, start: &Start) -> Result<(), Failure> {
+        let KeyspaceRestore { saved, name, .. } = self.wanted;
+        let is_own = saved.origin.as_ref().is_some_and(|origin| origin.cluster == cluster);
+        let is_other =
+            self.other_generation().is_some_and(|deleted_us| is_own || deleted_us / 1_000 >= start.wall_ms);
+        if !(self.needs.exists && is_other) {
+            return Ok(());
+        }
+        let message = format!(
+            "nothing was changed: keyspace {name} is not the backup's keyspace; one of them was deleted, and the other \
+             has got its name, perhaps for other users"
+        );
+        Err(Failure::new(Exit::Conflict, message).next(format!(
+            "restore it under another name with `--keyspace {name} --as NAME`; if the present keyspace and its users \
+             should get the data, name it with `--keyspace {name} --as {name}`"
+        )))
+    }
+
     /// Pauses a keyspace with other shards than the backup's, and creates hidden shards for it. Unlike a deletion, this
     /// works for a keyspace of the configuration, and the old data stays until the new data is whole. Returns false if the
     /// keyspace cannot pause at all: without Raft, before the upgrade, at the limit of shards, or with a stopped shard.

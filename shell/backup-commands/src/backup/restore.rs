@@ -151,11 +151,12 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     {
         survey.check_replacement(&chosen, restrictions.is_audited)?;
     }
-    if sends_users && chosen.iter().any(|it| restrictions.exposes(it.content, verified.contents.cluster)) {
-        Box::pin(restrictions.check_closed(&target)).await?;
+    if chosen.iter().any(|it| restrictions.exposes(it.content, verified.contents.cluster)) {
+        Box::pin(restrictions.check_closed(&target, sends_users)).await?;
     }
+    let start = verified.contents.start.as_ref().filter(|_| args.name.is_none());
     let (mut notes, mut interruption) =
-        match prepare(&target, &chosen, cluster_kinds, &restrictions, changes, json).await {
+        match prepare(&target, &chosen, cluster_kinds, start, &restrictions, changes, json).await {
             Ok(prepared) => prepared,
             Err(failure) => return Err(target.abandon(failure).await),
         };

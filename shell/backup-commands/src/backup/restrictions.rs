@@ -20,7 +20,7 @@ use super::{caveats::CLUSTER_STATE_NOUNS, plan, target::Target};
 pub struct Restrictions {
     /// The caller, unless it is `root` or has no name. The nodes check every request in any case.
     user: Option<Identity>,
-    is_enforced: bool,
+    pub is_enforced: bool,
     /// Whether the cluster keeps an audit log, as it does from its first user or protection on.
     pub is_audited: bool,
     pub protections: Vec<Protection>,
@@ -71,16 +71,18 @@ impl Restrictions {
             .next("log in with the role root, or restore single keyspaces with --keyspace"))
     }
 
-    /// Refuses a cluster that would serve strangers until the end of the restore, which brings the users.
-    pub async fn check_closed(&self, target: &Target) -> Result<(), Failure> {
+    /// Refuses a cluster that would serve protected data to strangers: for good, or until the restore brings the users.
+    pub async fn check_closed(&self, target: &Target, sends_users: bool) -> Result<(), Failure> {
         if !plan::request(target, &RestoreContents::default(), self).await?.admits_anybody {
             return Ok(());
         }
-        Err(Failure::error(
+        let (when, option) =
+            if sends_users { (" during the restore", ", and add --replace-users") } else { ("", "") };
+        Err(Failure::error(format!(
             "nothing was changed: the backup has access control, but with `allow_anonymous` this cluster would serve its \
-             data to anybody during the restore",
-        )
-        .next("run `quorate access enable` first, and add --replace-users; docs/operating/backup.md has the steps"))
+             data to anybody{when}"
+        ))
+        .next(format!("run `quorate access enable` first{option}; docs/operating/backup.md has the steps")))
     }
 
     /// Whether a keyspace had access control in its backup, which this cluster does not enforce.

@@ -114,6 +114,17 @@ impl Target {
         self.begin_shard(name, 0, revision).await
     }
 
+    /// Like [`Target::begin`], and gives the keyspace the generation of the backup.
+    ///
+    /// # Errors
+    /// If the cluster does not respond.
+    pub async fn begin_generation(&self, content: &KeyspaceContent) -> Result<(), Failure> {
+        let revision = content.shards.first().map_or(0, |shard| shard.revision);
+        let (keyspace, origin) = (content.name.clone(), content.origin.clone());
+        let head = Section::of(Kind::Shard, &Shard { keyspace, revision, origin, ..Shard::default() });
+        self.section(&content.name, 0, head.encode().into()).await.map(drop)
+    }
+
     async fn begin_shard(&self, name: &str, shard: u32, revision: u64) -> Result<(), Failure> {
         let head = Section::of(Kind::Shard, &Shard { shard, revision, ..Shard::default() });
         self.section(name, shard, head.encode().into()).await.map(drop)

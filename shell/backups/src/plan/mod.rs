@@ -72,7 +72,11 @@ impl ClusterFacts {
         self.check_version(&wanted, &contents.section_kinds).map_err(unchanged)?;
         self.check_totals(&wanted).map_err(unchanged)?;
         let keyspaces = wanted.iter().map(|(saved, contract)| self.prepare(saved, *contract, replaces));
-        Ok(RestorePlan { keyspaces: keyspaces.collect::<Result<_, _>>()?, admits_anybody: false })
+        Ok(RestorePlan {
+            keyspaces: keyspaces.collect::<Result<_, _>>()?,
+            admits_anybody: false,
+            cluster: String::new(),
+        })
     }
 
     fn prepare(
@@ -107,6 +111,7 @@ impl ClusterFacts {
             contract: settings(contract),
             altered_contract: settings(altered),
             exists: old.is_some(),
+            generation: None,
             has_contract,
             fixed_field: fixed.map(|(field, _)| field.to_owned()),
             kept: None,

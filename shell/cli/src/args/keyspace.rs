@@ -52,7 +52,7 @@ docs/concepts/contracts.md describes the effect of each change.")]
     Place(PlaceKeyspace),
     /// Change the number of shards, with a pause. The name and all data stay.
     Reshard(backup_commands::args::Reshard),
-    /// Delete a keyspace with all its data.
+    /// Delete a keyspace with all its data, grants and users.
     #[command(after_help = "\
 Examples:
   quorate keyspace delete orders            asks for the name, on a terminal

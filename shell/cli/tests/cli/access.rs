@@ -16,6 +16,7 @@ async fn a_newcomer_secures_a_cluster() {
     jobs_need_only_their_action(&cluster).await;
     protections_hold_for_root(&cluster).await;
     a_restore_shows_strangers_nothing(&cluster).await;
+    a_lease_keeps_its_owner_until_the_deletion_ends_the_grants(&cluster).await;
     cluster.run(0, &format!("user remove ann {ADMIN}")).await;
     assert_eq!(cluster.json(1, &format!("get shop/1 {ANN}")).await["error"]["code"], "UNAUTHENTICATED");
 
@@ -131,9 +132,32 @@ async fn protections_hold_for_root(cluster: &Cluster) {
 async fn a_restore_shows_strangers_nothing(cluster: &Cluster) {
     let restore = format!("restore {}", cluster.path("all.qbk").display());
     let (open, _) = Cluster::single_with(2, |config| config.allow_anonymous = true);
-    assert!(open.run(1, &restore).await.contains("`allow_anonymous`"));
+    for options in ["", " --keep-users", " --keyspace default", " --keyspace default --as copy"] {
+        assert!(open.run(1, &format!("{restore}{options}")).await.contains("`allow_anonymous`"));
+    }
     open.run(3, "get bank/1").await;
     let (local, _) = Cluster::single(3);
     local.run(0, &restore).await;
     assert_eq!(local.json(1, "get bank/1").await["error"]["code"], "UNAUTHENTICATED");
+}
+
+async fn a_lease_keeps_its_owner_until_the_deletion_ends_the_grants(cluster: &Cluster) {
+    let admin = async |line: &str| cluster.run(0, &format!("{line} {ADMIN}")).await;
+    admin("keyspace create team").await;
+    admin("role grant shop read,write --keyspace team --prefix shop/").await;
+    admin("user add bob --role shop").await;
+    create_token(cluster, "bob", &["--token-file", "admin.token"]).await;
+    let lease = cluster.json(0, &format!("lease grant --ttl-ms 600000 --keyspace team {ANN}")).await;
+    let renew = format!("lease keep-alive {} --keyspace team", lease["id"].as_str().unwrap());
+    admin("backup team.qbk --keyspace team").await;
+    let restore = "restore team.qbk --keyspace team --replace";
+    for line in [restore, "keyspace reshard team --shards 2", &format!("{restore} --shards 3")] {
+        admin(line).await;
+        cluster.run(0, &format!("{renew} {ANN}")).await;
+        let denial = cluster.run(1, &format!("{renew} --token-file bob.token")).await;
+        assert!(denial.contains("belongs to another user"), "after {line}: {denial}");
+    }
+    assert!(admin("keyspace delete team --yes").await.contains("grants and users"));
+    assert!(admin(restore).await.contains("without its grants"));
+    cluster.run(1, &format!("get shop/1 --keyspace team {ANN}")).await;
 }

@@ -66,6 +66,41 @@ async fn a_retry_after_a_restore_repeats_only_the_writes_that_the_restore_remove
 }
 
 #[tokio::test]
+async fn a_later_keyspace_of_the_same_name_gets_a_backup_only_if_it_is_named() {
+    let (cluster, _) = Cluster::single(1);
+    let run = async |lines: &[&str]| {
+        for line in lines {
+            cluster.run(0, line).await;
+        }
+    };
+    let is_refused = async |line: &str| cluster.run(4, line).await.contains("is not the backup's keyspace");
+    let (first, second) = ("restore first.qbk --replace", "restore second.qbk --replace");
+    let (create, delete) = ("keyspace create shop", "keyspace delete shop --yes");
+    run(&[create, "put team first --keyspace shop", "backup first.qbk"]).await;
+    // The keyspace stays the same in all these steps.
+    run(&[
+        first,
+        "keyspace reshard shop --shards 2",
+        first,
+        "keyspace delete shop --yes --keep-access",
+        create,
+        first,
+    ])
+    .await;
+
+    run(&[delete, create]).await;
+    assert!(is_refused("restore first.qbk --keyspace shop").await);
+    run(&["put team second --keyspace shop", "backup second.qbk", second]).await;
+    assert!(is_refused(first).await);
+    assert_eq!(cluster.run(0, "get team --keyspace shop").await, "second");
+
+    run(&[delete, first, first]).await;
+    assert!(is_refused(second).await);
+    run(&["restore second.qbk --replace --keyspace shop --as shop"]).await;
+    assert_eq!(cluster.run(0, "get team --keyspace shop").await, "second");
+}
+
+#[tokio::test]
 async fn the_last_node_gives_a_backup_that_says_what_it_may_lack() {
     let mut cluster = Cluster::new();
     cluster.start(&[0, 1, 2]);
