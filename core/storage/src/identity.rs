@@ -139,7 +139,11 @@ impl Identity {
         format!("{lines}checksum {:08x}\n", crc32fast::hash(lines.as_bytes()))
     }
 
-    fn from_text(text: &str) -> Result<Identity, IdentityError> {
+    /// Parses the content of the file.
+    ///
+    /// # Errors
+    /// [`IdentityError::UnsupportedVersion`] or [`IdentityError::Corrupt`].
+    pub fn from_text(text: &str) -> Result<Identity, IdentityError> {
         let corrupt = |reason: &str| IdentityError::Corrupt { reason: reason.to_owned() };
         // The version is checked first, since the rest of the file, and its checksum, may differ in other versions.
         let mut head = text.lines();

@@ -6,6 +6,7 @@ mod allocator;
 pub mod error;
 pub mod log;
 mod log_targets;
+mod mistyped;
 mod ports;
 mod recover;
 mod run;

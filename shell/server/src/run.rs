@@ -35,6 +35,7 @@ use crate::{
     allocator,
     config::{ConfigError, SecretsFile, ServerConfig},
     error::ServerError,
+    mistyped::check_data_dir,
     ports::{Ports, resolve},
     recover::recover,
     survivor::{Closure, closed::ClosedNode, old_side, open::OpenNode},
@@ -99,6 +100,7 @@ async fn serve(
 ) -> Result<(), ServerError> {
     let config = config.completed()?;
     config.check()?;
+    check_data_dir(&config)?;
     choose_planted_bug()?;
     allocator::avoid_huge_pages();
     descriptors::raise_limit();
@@ -417,6 +419,7 @@ pub fn check(config: &ServerConfig) -> BoxFuture<'_, Result<(), ServerError>> {
                 format!("{} is not a directory; name a directory, or a new path", config.data_dir.display());
             return Err(ConfigError::Value { key: "data_dir", reason }.into());
         }
+        check_data_dir(config)?;
         config.check_root_password()?;
         // The first start writes the files of a token.
         let is_unwritten =

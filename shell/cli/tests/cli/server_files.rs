@@ -105,3 +105,25 @@ fn a_comment_is_no_token_and_the_check_objects_to_a_file_that_is_no_text() {
     node.signal(rustix::process::Signal::TERM);
     assert!(node.ended().1.contains(cause));
 }
+
+#[test]
+fn a_mistyped_data_directory_founds_no_empty_cluster() {
+    let scratch = tempfile::tempdir().expect("a directory");
+    let home = scratch.path().join("home");
+    fs::create_dir(&home).expect("created");
+    let config = configure(&home, "");
+    drop(Node::start_with(&config, "true"));
+    let text = fs::read_to_string(&config).expect("text");
+    for typo in ["home/ndoe", "hoem/node"] {
+        fs::write(&config, text.replace("home/node", typo)).expect("written");
+        let refusal = objection(&config).expect("the check fails");
+        assert!(refusal.contains("home/node has the data of node 0"), "{refusal}");
+        let mut server = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        assert!(
+            !server.args(["server", "--config"]).arg(&config).output().expect("it runs").status.success()
+        );
+        assert!(!scratch.path().join(typo).exists());
+    }
+    fs::create_dir_all(scratch.path().join("hoem/node")).expect("created");
+    drop(Node::start_with(&config, "true"));
+}
