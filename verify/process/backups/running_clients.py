@@ -67,7 +67,7 @@ def missing_topic(options: argparse.Namespace, folder: str, _dice: Random) -> st
         site.cli.run("backup shop.qbk --keyspace shop")
         producer.begin_transaction()
         rdkafka.send(producer, topic, [b"stored"], partition=0)
-        site.cli.run("keyspace delete shop --yes")
+        site.cli.run("keyspace delete shop --yes --keep-access")
         producer.produce(topic, b"pending", partition=0)
         site.cli.run("keyspace create shop")
         meanwhile = error_of(topic)

@@ -282,12 +282,18 @@ pub(crate) fn note_forgotten(
 }
 
 /// Moves the numbers of a stopped shard's next decisions ahead, so that no cursor from before a recovery passes them.
+/// They jump `by` a distance, and at least to the `floor`.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn skip_decisions(rows: &mut dyn WriteRows, group: GroupId, by: u64) -> Result<(), StoreError> {
+pub fn skip_decisions(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    by: u64,
+    floor: u64,
+) -> Result<(), StoreError> {
     let (mut state, mut totals) = (rows.state(group), Records::of(rows, group).totals()?);
-    totals.decisions += by;
+    totals.decisions = (totals.decisions + by).max(floor);
     records::put(rows, group, &mut state, &ProvisionalRow::Totals.key([]), totals.encode())?;
     rows.set_state(group, state);
     Ok(())

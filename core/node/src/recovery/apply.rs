@@ -211,7 +211,7 @@ impl Survivor<'_> {
                 keyspace::recovery::skip_lease_ids(store, group, &jump)?;
             }
             if keyspace.is_some_and(|keyspace| keyspace.contract.on_partition == OnPartition::Degrade) {
-                keyspace::provisional::skip_decisions(store, group, jump.by)?;
+                keyspace::provisional::skip_decisions(store, group, jump.by, jump.floor)?;
             }
             learners.extend(
                 self.goal(group).replicas().map(|(member, _)| member).filter(|member| *member != voter),

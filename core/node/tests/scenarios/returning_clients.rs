@@ -140,12 +140,6 @@ impl Shop {
         }
     }
 
-    /// Returns the distance of the jump.
-    fn recover(&mut self) -> u64 {
-        self.node = self.survivor;
-        recover(&mut self.cluster, &[self.survivor]).jump
-    }
-
     /// Returns the offset that follows the gap of a partition with this end, and the gap's marker.
     fn recover_at(&mut self, end: u64) -> u64 {
         self.node = self.survivor;
@@ -258,7 +252,7 @@ fn a_kept_take_of_a_lost_record_finishes_nothing() {
     let bounds = stream::Bounds { start: 0, stable: 2, end: 2, bytes: 0 };
     shop.change(take(9, Some((shop.stream_id, vec![(partition, bounds)])))).expect("it is kept");
     shop.lose_from_now();
-    shop.recover();
+    shop.recover_at(0);
     let token = shop.running(partition)[0].1;
     assert_eq!([shop.ack(partition, 1, token), shop.ack(partition, 0, token)], [false, true]);
 }
@@ -366,7 +360,7 @@ fn only_a_commit_that_names_its_transaction_is_confirmed_again() {
         let commit = Change::End { by: by.clone(), commit: true, bumps };
         let producer = shop.producer(commit.clone());
         shop.lose_from_now();
-        shop.recover();
+        shop.recover_at(0);
         let due = if bumps { Ok(ChangeResult::Producer(producer)) } else { Err(Refusal::ProducerFenced) };
         assert_eq!(shop.change(commit), due);
         assert_eq!(shop.change(join(Transactional { producer, ..by })), Err(Refusal::UnknownProducer));
@@ -395,7 +389,7 @@ fn only_a_session_with_lost_writes_is_told_so() {
     let kept = session(&mut shop);
     shop.lose_from_now();
     let lost = session(&mut shop);
-    shop.recover();
+    shop.recover_at(0);
     let (new, facts) =
         (session(&mut shop), shop.cluster.machines[&shop.node].node.facts().expect("they are read"));
     assert!(lost_positions::has_jumped(&lost, &new) && !lost_positions::has_jumped(&kept, &lost));
@@ -410,8 +404,8 @@ fn the_numbers_of_provisional_outcomes_jump() {
     let contract = Contract { on_partition: OnPartition::Degrade, ..Contract::default() };
     let mut shop = Shop::open(Cluster::new(3, Limits::default()), contract);
     shop.lose_from_now();
-    let jump = shop.recover();
+    let next = shop.recover_at(0);
     let group = shop.cluster.machines[&shop.node].node.keyspace_group(KEYSPACE).expect("it exists");
     let store = Disks::stop(&mut shop.cluster).open(shop.node).store;
-    assert_eq!(Records::of(&store, group).totals().expect("they are read").decisions, jump);
+    assert_eq!(Records::of(&store, group).totals().expect("they are read").decisions, next);
 }
