@@ -339,7 +339,7 @@ impl<T> WriteCall<T> {
     /// # Errors
     /// If the write is rejected, or no node responds.
     pub async fn or_provisional(self) -> Result<Accepted<T>, Error> {
-        let WriteCall { client, outgoing, parse, refused, known } = self;
+        let WriteCall { client, mut outgoing, parse, refused, known } = self;
         if let Some(error) = refused {
             return Err(error);
         }
@@ -347,6 +347,7 @@ impl<T> WriteCall<T> {
             return known_response(&reply, parse)
                 .map(|response| Accepted::Acknowledged(response.into_result()));
         }
+        outgoing.trace_records();
         let began = client.now();
         let answer = match client.write(&outgoing).await {
             Ok(answer) => answer,
@@ -401,13 +402,14 @@ impl<T> WriteCall<T> {
     ///
     /// # Errors
     /// If the write is rejected, or no node responds.
-    pub async fn response(self) -> Result<Response<T>, Error> {
+    pub async fn response(mut self) -> Result<Response<T>, Error> {
         if let Some(error) = self.refused {
             return Err(error);
         }
         if let Some(reply) = self.known {
             return known_response(&reply, self.parse);
         }
+        self.outgoing.trace_records();
         respond(&self.client, self.outgoing, self.parse).await
     }
 

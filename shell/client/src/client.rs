@@ -30,7 +30,7 @@ use crate::{
     },
 };
 
-const TRACE_HEADER: HeaderName = HeaderName::from_static("traceparent");
+const TRACE_HEADER: HeaderName = HeaderName::from_static(crate::trace::HEADER);
 const PHASES_HEADER: HeaderName = HeaderName::from_static("quorate-phases");
 const NAME_HEADER: HeaderName = HeaderName::from_static("quorate-client");
 const ZONE_HEADER: HeaderName = HeaderName::from_static("quorate-zone");
@@ -226,7 +226,8 @@ impl Client {
         lock(&self.shared.session).join(session);
     }
 
-    /// The same client with its calls in this trace. Otherwise every call begins a new trace.
+    /// The same client with its calls in this trace. Otherwise a call continues the current span, with the feature
+    /// `opentelemetry`, or begins a new trace.
     pub fn in_trace(&self, trace: TraceContext) -> Client {
         Client { trace: Some(trace), ..self.clone() }
     }
@@ -285,8 +286,22 @@ impl Client {
 
     /// Returns a client that uses only one node, and shares this client's connections, session and trace.
     pub(crate) fn pinned(&self, endpoint: &str) -> Result<Client, Error> {
-        let settings = Settings { gather: None, ..self.settings() };
-        let mut shared = Client::over(self.shared.transport.clone(), [endpoint], settings)?.shared;
+        self.in_session(self.shared.transport.clone(), vec![endpoint.to_owned()])
+    }
+
+    /// Returns a client of the same nodes for another runtime. A connection works only while the runtime that has
+    /// opened it runs, so the two share none.
+    pub(crate) fn apart(&self) -> Result<Client, Error> {
+        let endpoints = self.current_endpoints().iter().map(Endpoint::to_string).collect();
+        let client = self.in_session(self.shared.transport.apart(), endpoints)?;
+        client.follow(self);
+        Ok(client)
+    }
+
+    /// Returns a client with policies of its own, which shares this client's session and trace.
+    fn in_session(&self, transport: Transport, endpoints: Vec<String>) -> Result<Client, Error> {
+        let mut shared =
+            Client::over(transport, endpoints, Settings { gather: None, ..self.settings() })?.shared;
         Arc::get_mut(&mut shared).expect("a new client has no clones").session =
             Arc::clone(&self.shared.session);
         Ok(Client { shared, ..self.clone() })
@@ -313,7 +328,8 @@ impl Client {
 
     /// The trace of a new call.
     pub(crate) fn trace(&self) -> TraceContext {
-        self.trace.unwrap_or_else(|| TraceContext::begin(fastrand::u128(..), fastrand::u64(..)))
+        let given = self.trace.or_else(TraceContext::of_current_span);
+        given.unwrap_or_else(|| TraceContext::begin(fastrand::u128(..), fastrand::u64(..)))
     }
 
     /// Whether the retry budget allows one more request after a failure.

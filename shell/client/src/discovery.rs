@@ -57,11 +57,20 @@ impl Client {
         };
         let current: Vec<Endpoint> = listed.cluster.nodes.iter().filter(serves).filter_map(usable).collect();
         if !current.is_empty() {
-            // The lock orders concurrent refreshes.
-            let mut policies = lock(&self.shared.policies);
-            policies.nodes_mut().set_in_use(&self.shared.endpoints.follow(&current));
+            self.use_nodes(&current);
         }
         Ok(())
+    }
+
+    /// Sends later calls to the nodes that another client uses now.
+    pub(crate) fn follow(&self, other: &Client) {
+        self.use_nodes(&other.current_endpoints());
+    }
+
+    fn use_nodes(&self, current: &[Endpoint]) {
+        // The lock orders concurrent refreshes.
+        let mut policies = lock(&self.shared.policies);
+        policies.nodes_mut().set_in_use(&self.shared.endpoints.follow(current));
     }
 
     /// The endpoints that get calls. They are the named endpoints, unless the client

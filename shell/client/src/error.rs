@@ -1,6 +1,6 @@
 //! Errors of calls. Each says whether the operation was applied, and what to do next.
 
-use std::{fmt, time::Duration};
+use std::{cell::Cell, fmt, time::Duration};
 
 use crate::{
     Applied, Receipt,
@@ -404,8 +404,27 @@ impl Error {
 
     /// Whether the same call may succeed later without any correction.
     pub fn is_temporary(&self) -> bool {
+        self.0.code.is_temporary()
+    }
+}
+
+thread_local! {
+    /// The code of the last error that this thread has displayed.
+    static DISPLAYED: Cell<Option<Code>> = const { Cell::new(None) };
+}
+
+/// The text of a program's error with its causes, and the code of this client's error among them. A downcast would not
+/// see through wrappers such as `anyhow::Error`, but each of them displays its cause.
+pub(crate) fn describe(error: &dyn fmt::Display) -> (String, Option<Code>) {
+    DISPLAYED.set(None);
+    let text = format!("{error:#}");
+    (text, DISPLAYED.take())
+}
+
+impl Code {
+    pub(crate) fn is_temporary(self) -> bool {
         matches!(
-            self.0.code,
+            self,
             Code::NoQuorum
                 | Code::NotLeader
                 | Code::DeadlineExceeded
@@ -418,6 +437,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        DISPLAYED.set(Some(self.0.code));
         let Inner { name, applied, attempts, detail, next_step, .. } = &*self.0;
         let tries = if *attempts > 1 { format!(" after {attempts} attempts") } else { String::new() };
         write!(f, "{name} ({applied}){tries}: {detail}; next: {next_step}")

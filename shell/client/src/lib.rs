@@ -39,6 +39,7 @@ mod silence;
 pub mod streams;
 pub mod testing;
 mod trace;
+mod traced_records;
 mod transaction;
 mod tuples;
 pub mod txn;

@@ -3,12 +3,20 @@
 
 use std::{fmt, str::FromStr};
 
+#[cfg(feature = "opentelemetry")]
+use opentelemetry::trace::{SpanContext, TraceContextExt, TraceFlags, TraceState};
+
+/// The name of the header, in requests and in records.
+pub(crate) const HEADER: &str = "traceparent";
+
 /// A `traceparent`. It is always sent as version 00.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceContext {
     trace: u128,
     span: u64,
     flags: u8,
+    /// Whether OpenTelemetry knows the span, so that requests must name it as their parent.
+    is_exported: bool,
 }
 
 /// Error for text that is not a `traceparent`.
@@ -21,12 +29,39 @@ pub struct TraceError;
 impl TraceContext {
     /// A new trace with these random numbers.
     pub(crate) fn begin(trace: u128, span: u64) -> TraceContext {
-        TraceContext { trace: trace.max(1), span: span.max(1), flags: 0 }
+        TraceContext { trace: trace.max(1), span: span.max(1), flags: 0, is_exported: false }
     }
 
-    /// A new span in the same trace.
+    /// OpenTelemetry's current span.
+    #[cfg(feature = "opentelemetry")]
+    pub(crate) fn of_current_span() -> Option<TraceContext> {
+        opentelemetry::Context::map_current(|context| {
+            let current = context.span();
+            let span = current.span_context();
+            span.is_valid().then(|| TraceContext {
+                trace: u128::from_be_bytes(span.trace_id().to_bytes()),
+                span: u64::from_be_bytes(span.span_id().to_bytes()),
+                flags: u8::from(span.is_sampled()),
+                is_exported: true,
+            })
+        })
+    }
+
+    #[cfg(not(feature = "opentelemetry"))]
+    pub(crate) fn of_current_span() -> Option<TraceContext> {
+        None
+    }
+
+    /// The span of another process.
+    #[cfg(feature = "opentelemetry")]
+    pub(crate) fn span_context(self) -> SpanContext {
+        let flags = TraceFlags::new(self.flags);
+        SpanContext::new(self.trace.into(), self.span.into(), flags, true, TraceState::default())
+    }
+
+    /// The parent for one request: a new span in the same trace, unless this span is exported.
     pub(crate) fn step(self, span: u64) -> TraceContext {
-        TraceContext { span: span.max(1), ..self }
+        if self.is_exported { self } else { TraceContext { span: span.max(1), ..self } }
     }
 
     /// The trace's id, as shown in logs and trace viewers.
@@ -64,6 +99,7 @@ impl FromStr for TraceContext {
                     span: u64::from_str_radix(span, 16).map_err(|_| TraceError)?,
                     // Only one flag is known: whether the trace is recorded.
                     flags: u8::from_str_radix(flags, 16).map_err(|_| TraceError)? & 1,
+                    is_exported: false,
                 };
                 if context.trace == 0 || context.span == 0 { Err(TraceError) } else { Ok(context) }
             }

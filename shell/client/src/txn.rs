@@ -42,6 +42,12 @@ pub struct Compare(TxnCompare);
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operation(TxnOp);
 
+impl Operation {
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self.0, TxnOp::Get(_) | TxnOp::Range(_))
+    }
+}
+
 /// The content of an optional field in base64.
 pub(crate) fn encoded(bytes: impl AsRef<[u8]>) -> Option<String> {
     Some(BASE64_STANDARD.encode(bytes))

@@ -3,7 +3,10 @@
 use std::{
     fmt,
     ops::Deref,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -15,6 +18,7 @@ use tokio::{
 use super::{
     JobRecord,
     results::{DELAY_MAX, PendingResult},
+    worker::ErrorCallback,
 };
 use crate::{
     Applied, Code, Error,
@@ -24,7 +28,6 @@ use crate::{
     },
     client::lock,
     streams::Group,
-    txn::{self, Compare, Operation, Transacted},
 };
 
 /// A job that is leased to this process. It dereferences to its record, and is cheap to clone.
@@ -37,11 +40,31 @@ struct SharedJob {
     group: Group,
     taken: TakenJob,
     lease: Duration,
-    /// The queue of the worker that sends the job's results.
-    worker: Option<mpsc::UnboundedSender<PendingResult>>,
+    worker: Option<WorkerLink>,
     stage: Mutex<Stage>,
     times: Mutex<LeaseTimes>,
     is_lost: watch::Sender<bool>,
+    /// Whether the handler has begun. Another handler may block the runtime before.
+    has_begun: AtomicBool,
+    /// Whether the handler waits in `finish`, so that its work is done.
+    is_finishing: AtomicBool,
+}
+
+/// The worker that holds a job.
+#[derive(Clone)]
+pub(super) struct WorkerLink {
+    /// The results of the jobs' own methods. Each waits for its outcome, which bounds the channel.
+    pub results: mpsc::UnboundedSender<PendingResult>,
+    pub on_error: ErrorCallback,
+}
+
+/// Marks a job as finishing until it is dropped.
+pub(super) struct Finishing<'a>(&'a AtomicBool);
+
+impl Drop for Finishing<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
 }
 
 /// The progress of a job towards its result, as this process knows it.
@@ -84,7 +107,7 @@ impl Job {
         taken: TakenJob,
         lease: Duration,
         sent: Instant,
-        worker: Option<mpsc::UnboundedSender<PendingResult>>,
+        worker: Option<WorkerLink>,
     ) -> Job {
         let times = LeaseTimes { expires_at: Instant::now() + lease, ..LeaseTimes::since(sent, lease) };
         Job(Arc::new(SharedJob {
@@ -95,6 +118,8 @@ impl Job {
             stage: Mutex::new(Stage::Open),
             times: Mutex::new(times),
             is_lost: watch::Sender::new(false),
+            has_begun: AtomicBool::new(false),
+            is_finishing: AtomicBool::new(false),
         }))
     }
 
@@ -125,29 +150,11 @@ impl Job {
         drop(self.0.is_lost.subscribe().wait_for(|is_lost| *is_lost).await);
     }
 
-    /// Applies `then` and finishes the job in one transaction, so that the writes take effect once. If a condition in
-    /// `when` does not hold, `succeeded` is false and the job is unfinished. A handler's `Ok` then fails the attempt,
-    /// unless the handler gives the job another result.
-    ///
-    /// # Errors
-    /// As for any transaction, and [`Code::Fenced`] if the job is finished already.
-    pub async fn finish(
-        &self,
-        when: impl IntoIterator<Item = Compare>,
-        then: impl IntoIterator<Item = Operation>,
-    ) -> Result<Transacted, Error> {
-        let call = self.0.group.keyspace.transact(when, then.into_iter().chain([txn::ack(self)]), []);
-        let transacted = call.await?;
-        if transacted.succeeded {
-            self.set_stage(Stage::Settled);
-        }
-        Ok(transacted)
-    }
-
     /// Finishes the job.
     ///
     /// # Errors
-    /// If the job is fenced, or the cluster does not respond. The same holds for the other results.
+    /// If the job is fenced, or the cluster does not respond. A worker repeats the request until it has a response. The
+    /// same holds for the other results.
     pub async fn ack(&self) -> Result<(), Error> {
         self.send(PendingResult::new(self, JobAction::Ack)).await
     }
@@ -227,8 +234,44 @@ impl Job {
         lock(&self.0.times)
     }
 
+    /// The token outlasts the lease, so the renewals continue until a response shows that the job is gone.
     pub(super) fn needs_lease(&self) -> bool {
-        self.stage().lacks_result() && !self.is_lost()
+        self.stage().lacks_result()
+    }
+
+    /// The time at which the handler learns that its lease has ended. A handler that is finishing its job continues.
+    pub(super) fn lapses_at(&self) -> Option<Instant> {
+        (!self.is_lost() && !self.is_finishing()).then(|| self.times().expires_at)
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        self.is_lost() && self.stage() == Stage::Settled
+    }
+
+    /// A number that differs from that of each other attempt in memory.
+    pub(super) fn identity(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+
+    pub(super) fn running_worker(&self) -> Option<&WorkerLink> {
+        self.0.worker.as_ref().filter(|worker| !worker.results.is_closed())
+    }
+
+    pub(super) fn begin(&self) {
+        self.0.has_begun.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.0.has_begun.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn begin_finishing(&self) -> Finishing<'_> {
+        self.0.is_finishing.store(true, Ordering::Relaxed);
+        Finishing(&self.0.is_finishing)
+    }
+
+    pub(super) fn is_finishing(&self) -> bool {
+        self.0.is_finishing.load(Ordering::Relaxed)
     }
 
     /// Notifies the handler, and returns the error that describes the loss.
@@ -255,7 +298,7 @@ impl Job {
             self.advance(Stage::Reporting);
         }
         let unsent = match &self.0.worker {
-            Some(worker) => worker.send(pending).err().map(|closed| closed.0),
+            Some(worker) => worker.results.send(pending).err().map(|closed| closed.0),
             None => Some(pending),
         };
         if let Some(pending) = unsent {

@@ -4,16 +4,24 @@
 //! A [`Worker`] runs a handler for each [`Job`]. A group also has the calls of an operator, such as
 //! [`queues`](crate::streams::Group::queues).
 
+mod finish;
 mod handlers;
 mod job;
 mod queues;
 mod results;
+mod signals;
+#[cfg(feature = "opentelemetry")]
+mod span;
 mod take;
+mod thread;
 mod work_loop;
 mod worker;
 
+pub use finish::Finish;
+pub(crate) use handlers::{Handler, boxed};
 pub use job::Job;
 pub use queues::JobState;
+pub use signals::StopRequests;
 pub use take::{TakeRequest, Taken};
 pub use worker::{Worker, WorkerError};
 

@@ -27,15 +27,12 @@ pub(super) struct PendingResult {
     pub caller: Option<oneshot::Sender<Result<(), Error>>>,
     /// Whether this `fail` is expected to find the job finished by a transaction.
     pub is_check: bool,
-    /// The time at which the lease is certainly over, since no renewal follows a result.
-    pub give_up_at: Instant,
 }
 
 impl PendingResult {
     pub fn new(job: &Job, action: JobAction) -> PendingResult {
         let result = JobResult::new(&job.stream, job.partition, job.offset, job.token(), action);
-        let give_up_at = Instant::now() + job.lease();
-        PendingResult { job: job.clone(), result, caller: None, is_check: false, give_up_at }
+        PendingResult { job: job.clone(), result, caller: None, is_check: false }
     }
 
     pub fn with_error(mut self, error: &str) -> PendingResult {

@@ -2,20 +2,19 @@
 //!
 //! At most two requests are in flight. A take carries the results that are ready. While a take waits for jobs, or no
 //! take is possible, a report carries only results. A take keeps its ID until its outcome is known, so a lost response
-//! costs no job an attempt.
+//! costs no job an attempt. A result is sent until it is answered, since its token outlasts the lease.
 
-use std::{pin::Pin, time::Duration};
+use std::{collections::HashSet, future, time::Duration};
 
 use tokio::{
-    runtime::Handle,
     sync::mpsc,
     time::{Instant, sleep_until},
 };
 
 use super::{
-    Job, Worker, WorkerError,
-    handlers::{Handler, Handlers},
-    job::Stage,
+    Job, StopRequests, Worker, WorkerError,
+    handlers::Handlers,
+    job::{Stage, WorkerLink},
     results::PendingResult,
     take::new_take_id,
 };
@@ -24,7 +23,7 @@ use crate::{
     api::streams::{JOBS_MAX, JobAction, WorkAnswer, WorkRequest},
     calls::CallFuture,
     policy::Backoff,
-    streams::milliseconds,
+    streams::{Group, milliseconds},
 };
 
 /// Longest wait of a take. A node that hangs is left 3 s later.
@@ -40,69 +39,43 @@ const LAST_RESULTS_MAX: Duration = Duration::from_secs(5);
 /// Limits of the pauses after failed calls, each of which has had its own retries.
 const PAUSES: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(2) };
 
-type Stop<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+/// The causes of a stop from outside.
+pub(super) struct Stops {
+    /// It has a message at the caller's stop, and closes if the caller has dropped the worker.
+    pub caller: Option<mpsc::Receiver<()>>,
+    pub signals: Option<StopRequests>,
+}
 
-pub(super) fn run<'a>(
-    worker: Worker,
-    handler: Handler,
-    stop: Stop<'a>,
-) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>> {
-    Box::pin(async move {
-        if worker.streams.is_empty() || worker.concurrency == 0 {
-            let next_step = "name at least one stream, and allow at least one handler";
-            return Err(Error::invalid("the worker could take no job", next_step));
-        }
-        let ((sender, calls), now) = (mpsc::unbounded_channel(), Instant::now());
-        let work = WorkLoop {
-            handlers: Handlers::new(worker.clone(), handler),
-            worker,
-            sender,
-            calls,
-            take: None,
-            report: None,
-            open_take: None,
-            take_after: now,
-            report_after: now,
-            failures: 0,
-            grace_ends_at: None,
-            error: None,
+impl Stops {
+    /// Waits for a request to stop, and returns whether the caller still waits for the worker. It is safe to cancel.
+    async fn next(&mut self) -> bool {
+        let Stops { caller, signals } = self;
+        let of_caller = async {
+            let Some(receiver) = caller.as_mut() else { return future::pending().await };
+            receiver.recv().await.is_some()
         };
-        RunningLoop { work: Some(work), runtime: Handle::current() }.finish(stop).await
-    })
-}
-
-/// A loop that its caller runs. If it is dropped, it stops in the background, without a grace period.
-struct RunningLoop {
-    /// `None` once the loop has ended.
-    work: Option<WorkLoop>,
-    runtime: Handle,
-}
-
-impl RunningLoop {
-    async fn finish(mut self, stop: Stop<'_>) -> Result<(), Error> {
-        self.work.as_mut().expect("a loop runs once").run(stop).await;
-        self.work.take().expect("a loop ends once").end()
+        let of_signals = async {
+            let Some(signals) = signals.as_mut() else { return future::pending().await };
+            signals.recv().await;
+            true
+        };
+        let is_awaited = tokio::select! {
+            is_awaited = of_caller => is_awaited,
+            is_awaited = of_signals => is_awaited,
+        };
+        if !is_awaited {
+            self.caller = None;
+        }
+        is_awaited
     }
 }
 
-impl Drop for RunningLoop {
-    fn drop(&mut self) {
-        let Some(mut work) = self.work.take() else { return };
-        work.grace_ends_at = Some(Instant::now());
-        work.stop();
-        work.handlers.release_running();
-        self.runtime.spawn(async move {
-            work.run(Box::pin(std::future::pending())).await;
-            work.end()
-        });
-    }
-}
-
-struct WorkLoop {
+pub(super) struct WorkLoop {
     worker: Worker,
+    /// The worker's group, with the connections of this thread.
+    group: Group,
     handlers: Handlers,
-    /// The channel for the results of the jobs' own methods. Each waits for its outcome, which bounds the channel.
-    sender: mpsc::UnboundedSender<PendingResult>,
+    link: WorkerLink,
     calls: mpsc::UnboundedReceiver<PendingResult>,
     take: Option<Exchange>,
     report: Option<Exchange>,
@@ -137,19 +110,40 @@ struct Exchange {
 
 /// Waits for the response, and removes the exchange. It is safe to cancel.
 async fn response_of(slot: &mut Option<Exchange>) -> (Exchange, Result<WorkAnswer, Error>) {
-    let Some(exchange) = slot else { return std::future::pending().await };
+    let Some(exchange) = slot else { return future::pending().await };
     let response = exchange.response.as_mut().await;
     (slot.take().expect("the exchange was in flight"), response)
 }
 
 /// Whether a request may succeed later without a change of the worker.
-fn is_outage(error: &Error) -> bool {
-    error.is_temporary() || matches!(error.code(), Code::NoSpace | Code::QuotaExceeded | Code::Corrupt)
+pub(super) fn is_outage(code: Code) -> bool {
+    code.is_temporary() || matches!(code, Code::NoSpace | Code::QuotaExceeded | Code::Corrupt)
 }
 
 impl WorkLoop {
-    /// Returns once the worker has stopped. It is safe to cancel.
-    async fn run(&mut self, mut stop: Stop<'_>) {
+    pub fn new(worker: Worker, handlers: Handlers) -> Result<WorkLoop, Error> {
+        let ((results, calls), now) = (mpsc::unbounded_channel(), Instant::now());
+        let mut group = worker.group.clone();
+        group.keyspace.client = group.keyspace.client.apart()?;
+        Ok(WorkLoop {
+            link: WorkerLink { results, on_error: worker.on_error.clone() },
+            worker,
+            group,
+            handlers,
+            calls,
+            take: None,
+            report: None,
+            open_take: None,
+            take_after: now,
+            report_after: now,
+            failures: 0,
+            grace_ends_at: None,
+            error: None,
+        })
+    }
+
+    /// Returns once the worker has stopped.
+    pub async fn run(mut self, mut stops: Stops) -> Result<(), Error> {
         loop {
             let now = Instant::now();
             let due_at = self.handlers.poll(now);
@@ -161,7 +155,7 @@ impl WorkLoop {
             }
             self.send(now);
             if self.has_ended(now) {
-                return;
+                return self.end();
             }
             let batched_until = self.take.as_ref().map(|take| take.sent + BATCHING_MAX);
             let ends = [self.grace_ends_at, self.grace_ends_at.map(|end| end + LAST_RESULTS_MAX)];
@@ -170,7 +164,7 @@ impl WorkLoop {
             let wake_at = later.chain(due_at).min().unwrap_or(now + WAIT);
             tokio::select! {
                 biased;
-                () = &mut stop, if self.grace_ends_at.is_none() => self.stop(),
+                is_awaited = stops.next() => self.on_stop_request(is_awaited),
                 (take, response) = response_of(&mut self.take) => self.on_take(take, response),
                 (report, response) = response_of(&mut self.report) => self.on_report(report, response),
                 // Handlers that end at the same time get the chance to share a request.
@@ -183,7 +177,11 @@ impl WorkLoop {
 
     fn send(&mut self, now: Instant) {
         self.handlers.results.retain(|pending| !pending.is_obsolete());
-        if self.take.is_none() {
+        if self.would_overtake() {
+            return;
+        }
+        // After an outage, a take must not get a job of this worker whose result is still on its way.
+        if self.take.is_none() && (self.failures == 0 || self.report.is_none()) {
             match self.grace_ends_at {
                 Some(_) if self.open_take.is_some() => self.send_take(0, now),
                 None if self.take_after <= now => match self.handlers.free() {
@@ -200,6 +198,17 @@ impl WorkLoop {
                 self.report = Some(self.exchange(WorkRequest::default(), results, now));
             }
         }
+    }
+
+    /// Whether a queued result could arrive before an earlier result of its job, such as a renewal.
+    fn would_overtake(&self) -> bool {
+        let queued = &self.handlers.results;
+        if queued.is_empty() {
+            return false;
+        }
+        let in_flight = self.take.iter().chain(&self.report).flat_map(|exchange| &exchange.results);
+        let jobs: HashSet<usize> = in_flight.map(|pending| pending.job.identity()).collect();
+        queued.iter().any(|pending| jobs.contains(&pending.job.identity()))
     }
 
     fn send_take(&mut self, max: u64, now: Instant) {
@@ -224,7 +233,8 @@ impl WorkLoop {
     fn exchange(&self, mut request: WorkRequest, results: Vec<PendingResult>, sent: Instant) -> Exchange {
         request.results = results.iter().map(|pending| pending.result.clone()).collect();
         let (is_waiting, is_repeated) = (request.wait_ms > 0, request.repeated);
-        let response = self.worker.group.work(request, self.worker.lease, None);
+        self.group.keyspace.client.follow(&self.worker.group.keyspace.client);
+        let response = self.group.work(request, self.worker.lease, None);
         Exchange { response, results, sent, is_waiting, is_repeated, is_last: false }
     }
 
@@ -237,8 +247,8 @@ impl WorkLoop {
         let is_empty = response.jobs.is_empty() && take.results.is_empty();
         self.on_results(take.results, &response, take.sent);
         for taken in response.jobs {
-            let sender = Some(self.sender.clone());
-            let job = Job::new(&self.worker.group, taken, self.worker.lease, open.first_sent, sender);
+            let link = Some(self.link.clone());
+            let job = Job::new(&self.worker.group, taken, self.worker.lease, open.first_sent, link);
             self.handlers.add(job, now);
         }
         if self.grace_ends_at.is_some() {
@@ -262,8 +272,8 @@ impl WorkLoop {
             self.open_take = None;
         }
         // The results may succeed without the take, even after a permanent error.
-        self.repeat(take.results, &error);
-        if is_outage(&error) {
+        self.repeat(take.results);
+        if is_outage(error.code()) {
             self.take_after = self.pause();
             self.report_after = self.take_after;
             self.worker.report(Some(WorkerError::Request(error)));
@@ -277,8 +287,8 @@ impl WorkLoop {
         match response {
             Ok(response) => self.on_results(report.results, &response, report.sent),
             Err(error) => {
-                if is_outage(&error) {
-                    self.repeat(report.results, &error);
+                if is_outage(error.code()) {
+                    self.repeat(report.results);
                 } else {
                     report.results.into_iter().for_each(|pending| self.give_up(pending, &error));
                 }
@@ -296,15 +306,10 @@ impl WorkLoop {
         self.worker.report((response.removed > 0).then_some(WorkerError::Removed(response.removed)));
     }
 
-    /// Queues the results of a failed request again, unless their leases are over.
-    fn repeat(&mut self, results: Vec<PendingResult>, error: &Error) {
-        let now = Instant::now();
+    /// Queues the results of a failed request again.
+    fn repeat(&mut self, results: Vec<PendingResult>) {
         for pending in results.into_iter().rev() {
-            if now < pending.give_up_at {
-                self.handlers.results.push_front(pending);
-            } else {
-                self.give_up(pending, error);
-            }
+            self.handlers.results.push_front(pending);
         }
     }
 
@@ -322,6 +327,15 @@ impl WorkLoop {
     fn pause(&mut self) -> Instant {
         self.failures = self.failures.saturating_add(1);
         Instant::now() + PAUSES.pause(self.failures, 0.5 + fastrand::f64() / 2.0)
+    }
+
+    /// A second request ends the grace period, and a worker that nobody awaits has none.
+    fn on_stop_request(&mut self, is_awaited: bool) {
+        if std::mem::replace(&mut self.handlers.is_interrupted, true) || !is_awaited {
+            let now = Instant::now();
+            self.grace_ends_at = Some(self.grace_ends_at.map_or(now, |end| end.min(now)));
+        }
+        self.stop();
     }
 
     /// Interrupts a waiting take, which has no results. It stays open, so that a repetition recovers its jobs.

@@ -1,17 +1,17 @@
 //! The options of a worker, and the errors that it reports while it continues.
 
-use std::{fmt, pin::Pin, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use super::{
     Job,
-    handlers::Handler,
+    handlers::{Handler, boxed},
     take::{LEASE_DEFAULT, default_member, names},
-    work_loop,
+    thread::{self, Stop},
 };
 use crate::{Error, policy::call::TIME_MAX, streams::Group};
 
 type BackoffFunction = Arc<dyn Fn(u32) -> Duration + Send + Sync>;
-type ErrorCallback = Arc<dyn Fn(&WorkerError) + Send + Sync>;
+pub(crate) type ErrorCallback = Arc<dyn Fn(&WorkerError) + Send + Sync>;
 
 /// A worker of a shared group, which [runs](Worker::run) a handler for each job.
 #[must_use = "nothing is sent before it runs"]
@@ -26,7 +26,7 @@ pub struct Worker {
     pub(super) grace: Duration,
     pub(super) stops_when_idle: bool,
     pub(super) backoff: Option<BackoffFunction>,
-    pub(super) on_error: ErrorCallback,
+    pub(crate) on_error: ErrorCallback,
 }
 
 /// A failure after which a worker continues.
@@ -39,6 +39,14 @@ pub enum WorkerError {
         /// The job.
         job: Job,
         /// The cause.
+        error: String,
+    },
+    /// A handler has not finished its job, but the cause is an outage, a lack of space or a stop. The job runs again.
+    #[error("job {job} runs again, and has lost no attempt: {error}")]
+    Postponed {
+        /// The job.
+        job: Job,
+        /// The handler's error.
         error: String,
     },
     /// A job's lease is lost, or its result did not reach the cluster. The job may run again.
@@ -88,7 +96,8 @@ impl Worker {
         Worker { lease: lease.min(TIME_MAX), ..self }
     }
 
-    /// Sets the time after which a handler's future is dropped, and its job fails. The default is 30 minutes.
+    /// Sets the time after which a handler's future is dropped, and its job fails. The default is 30 minutes. A
+    /// handler that blocks its thread keeps its place until it yields.
     pub fn time_limit(self, time_limit: Duration) -> Worker {
         Worker { time_limit: time_limit.min(TIME_MAX), ..self }
     }
@@ -109,8 +118,7 @@ impl Worker {
         Worker { backoff: Some(Arc::new(backoff)), ..self }
     }
 
-    /// Sets the function that receives failed handlers and requests. It must not block. By default, they are
-    /// `tracing` events.
+    /// Sets the function that receives failed handlers and requests. By default, they are `tracing` events.
     pub fn on_error(self, on_error: impl Fn(&WorkerError) + Send + Sync + 'static) -> Worker {
         Worker { on_error: Arc::new(on_error), ..self }
     }
@@ -120,8 +128,10 @@ impl Worker {
         Worker { stops_when_idle: true, ..self }
     }
 
-    /// Runs `handler` in a task for each job, until `stop` completes. `Ok` finishes the job, and an error or a panic
-    /// fails its attempt, unless the handler has given the job a result.
+    /// Runs `handler` in a task of this runtime for each job, until `stop` completes. `Ok` finishes the job, and an
+    /// error or a panic fails its attempt, unless the handler has given the job a result. An error costs no attempt if
+    /// it shows this client's error for an outage, a quota or a full disk, or if it follows the stop or a lost lease.
+    /// The worker's own thread renews the leases, even while handlers block the runtime.
     ///
     /// After the stop, the worker takes no more jobs, and waits for its handlers for the [grace](Worker::grace)
     /// period. It then drops them, releases their jobs without counting the attempt, and returns within 5 s. If this
@@ -135,12 +145,25 @@ impl Worker {
         handler: impl Fn(Job) -> F + Send + Sync + 'static,
         stop: impl Future + Send,
     ) -> Result<(), Error> {
-        let handler: Handler = Arc::new(move |job| {
-            let handled = handler(job);
-            Box::pin(async move { handled.await.map_err(|error| format!("{error:#}")) })
-        });
-        let stop: Pin<Box<dyn Future<Output = ()> + Send + '_>> = Box::pin(async move { drop(stop.await) });
-        work_loop::run(self, handler, stop).await
+        self.run_boxed(boxed(handler), stop).await
+    }
+
+    /// Like [`Worker::run`], until the process gets a [request to stop](super::StopRequests). A second request ends the
+    /// grace period. A handler's error waits for half a second, since the same stop may have ended its child process
+    /// first. The signals no longer end the process, also after the return.
+    ///
+    /// # Errors
+    /// As for [`Worker::run`].
+    pub async fn run_until_signal<E: fmt::Display, F: Future<Output = Result<(), E>> + Send + 'static>(
+        self,
+        handler: impl Fn(Job) -> F + Send + Sync + 'static,
+    ) -> Result<(), Error> {
+        thread::run(self, boxed(handler), None).await
+    }
+
+    pub(crate) async fn run_boxed(self, handler: Handler, stop: impl Future + Send) -> Result<(), Error> {
+        let stop: Stop<'_> = Some(Box::pin(async move { drop(stop.await) }));
+        thread::run(self, handler, stop).await
     }
 
     pub(super) fn report(&self, error: Option<WorkerError>) {

@@ -80,8 +80,8 @@ pub struct Reply {
 #[derive(Clone, Debug)]
 pub struct Transport {
     http: Renewed<Pool>,
-    /// Whether it can use `https://` endpoints.
-    trusts: bool,
+    /// The settings with which it began. `http` follows their files.
+    tls: Arc<Tls>,
     authorization: Option<Renewed<HeaderValue>>,
     pieces_refused_at: Arc<Mutex<Option<Instant>>>,
 }
@@ -100,17 +100,24 @@ impl Transport {
 
     /// A transport with TLS for `https://` endpoints.
     pub fn with_tls(tls: Tls) -> Transport {
-        let trusts = tls.trusts();
         let http = Renewed::new(
-            pool(tls.config),
-            tls.files,
+            pool(tls.config.clone()),
+            tls.files.clone(),
             Box::new(|files| Some(pool(Tls::of(files).ok()?.config))),
         );
-        Transport { http, trusts, authorization: None, pieces_refused_at: Arc::default() }
+        Transport { http, tls: Arc::new(tls), authorization: None, pieces_refused_at: Arc::default() }
+    }
+
+    /// The same certificates and login, with other connections.
+    pub(crate) fn apart(&self) -> Transport {
+        let http = Transport::with_tls(Tls::clone(&self.tls)).http;
+        // This reads the files, which may have been renewed since.
+        http.has_changed_since(Instant::now());
+        Transport { http, ..self.clone() }
     }
 
     pub(crate) fn has_tls(&self) -> bool {
-        self.trusts
+        self.tls.trusts()
     }
 
     /// Sends this token with every request.
@@ -202,7 +209,7 @@ impl Transport {
         method: Method,
         path: &str,
     ) -> Result<http::request::Builder, AttemptError> {
-        if endpoint.is_https() && !self.trusts {
+        if endpoint.is_https() && !self.has_tls() {
             let reason =
                 format!("no authority is configured for {endpoint}; name its authority's certificate");
             return Err(AttemptError::Unsendable { reason });

@@ -29,9 +29,9 @@ use crate::{
     support::{Running, config, start},
 };
 
-const HOUR: Duration = Duration::from_secs(3_600);
+pub const HOUR: Duration = Duration::from_secs(3_600);
 /// Time limit of the whole test.
-const PATIENCE: Duration = Duration::from_secs(120);
+pub const PATIENCE: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workers_give_each_job_one_result() {
@@ -52,7 +52,7 @@ async fn workers_give_each_job_one_result() {
 }
 
 /// Creates a stream with these jobs, and returns the group of the same name.
-async fn queue(shop: &Keyspace, name: &str, contract: Contract, values: &[&str]) -> Group {
+pub async fn queue(shop: &Keyspace, name: &str, contract: Contract, values: &[&str]) -> Group {
     shop.stream(name).create(&contract).await.unwrap();
     for value in values {
         shop.stream(name).append(NewRecord::new(value)).await.unwrap();
@@ -60,12 +60,12 @@ async fn queue(shop: &Keyspace, name: &str, contract: Contract, values: &[&str])
     shop.group(name)
 }
 
-fn worker(group: &Group) -> Worker {
+pub fn worker(group: &Group) -> Worker {
     group.worker([group.name()])
 }
 
 /// The value, attempts and last error of each job in this state.
-async fn listed(group: &Group, state: JobState) -> Vec<(String, u32, String)> {
+pub async fn listed(group: &Group, state: JobState) -> Vec<(String, u32, String)> {
     let jobs = group.jobs(group.name(), state, None).await.unwrap().jobs.into_iter();
     let text = |value: Option<Bytes>| String::from_utf8(value.unwrap().into()).unwrap();
     let mut jobs: Vec<_> = jobs

@@ -30,5 +30,6 @@ mod support;
 mod tls;
 mod watch;
 mod watched;
+mod workers;
 #[path = "../../examples/overload/world.rs"]
 mod world;

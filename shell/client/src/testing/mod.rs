@@ -8,6 +8,8 @@
 //! # Ok(()) }
 //! ```
 
+mod jobs;
+
 use std::{
     env,
     ffi::OsStr,
@@ -20,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+pub use jobs::{Workers, skip_waits};
 use serde_json::Value;
 
 use crate::{Applied, Client, Code, Error, Keyspace};

@@ -1,0 +1,91 @@
+//! The thread of a worker. It has a runtime and connections of its own, so no handler can delay a renewal.
+//!
+//! The caller's runtime runs the handlers, the stop's future and `on_error`.
+
+use std::{io, pin::Pin, sync::Arc};
+
+use tokio::{
+    runtime::{Builder, Handle},
+    sync::{mpsc, oneshot},
+};
+
+use super::{
+    StopRequests, Worker, WorkerError,
+    handlers::{Handler, Handlers},
+    work_loop::{Stops, WorkLoop},
+};
+use crate::{Applied, Code, Error};
+
+/// The future that stops a worker. Without one, signals do.
+pub(super) type Stop<'a> = Option<Pin<Box<dyn Future<Output = ()> + Send + 'a>>>;
+
+pub(super) fn run<'a>(
+    mut worker: Worker,
+    handler: Handler,
+    mut stop: Stop<'a>,
+) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>> {
+    Box::pin(async move {
+        if worker.streams.is_empty() || worker.concurrency == 0 {
+            let next_step = "name at least one stream, and allow at least one handler";
+            return Err(Error::invalid("the worker could take no job", next_step));
+        }
+        let (on_error, (sender, mut errors)) = (Arc::clone(&worker.on_error), mpsc::unbounded_channel());
+        let directly = Arc::clone(&on_error);
+        worker.on_error = Arc::new(move |error: &WorkerError| {
+            // The channel is closed if the worker stops in the background.
+            if sender.send(error.clone()).is_err() {
+                directly(error);
+            }
+        });
+        let ((stopper, caller), (outcome, mut ended)) = (mpsc::channel(1), oneshot::channel());
+        let (runtime, follows_signals) = (Handle::current(), stop.is_none());
+        let body = move || drop(outcome.send(work(worker, handler, runtime, caller, follows_signals)));
+        std::thread::Builder::new().name("quorate-worker".to_owned()).spawn(body).map_err(not_started)?;
+        loop {
+            tokio::select! {
+                biased;
+                () = stopped(&mut stop) => stopper.try_send(()).unwrap_or_default(),
+                Some(error) = errors.recv() => on_error(&error),
+                result = &mut ended => {
+                    // An error can arrive between the polls of the two channels.
+                    while let Ok(error) = errors.try_recv() {
+                        on_error(&error);
+                    }
+                    return result.expect("the worker's thread has not panicked");
+                }
+            }
+        }
+    })
+}
+
+/// Completes once, with the future. It is safe to cancel.
+async fn stopped(stop: &mut Stop<'_>) {
+    let Some(future) = stop else { return std::future::pending().await };
+    future.as_mut().await;
+    *stop = None;
+}
+
+fn work(
+    worker: Worker,
+    handler: Handler,
+    callers_runtime: Handle,
+    caller: mpsc::Receiver<()>,
+    follows_signals: bool,
+) -> Result<(), Error> {
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(not_started)?;
+    let result = runtime.block_on(async {
+        let signals = follows_signals.then(StopRequests::listen).transpose().map_err(not_started)?;
+        let handlers = Handlers::new(worker.clone(), handler, callers_runtime, follows_signals);
+        WorkLoop::new(worker, handlers)?.run(Stops { caller: Some(caller), signals }).await
+    });
+    // The lookup of a host's name can hang.
+    runtime.shutdown_background();
+    result
+}
+
+fn not_started(error: io::Error) -> Error {
+    let detail = format!("the operating system did not start the worker: {error}");
+    let next_step =
+        "run fewer workers with more concurrency, or raise this process's limits of threads and open files";
+    Error::new(Code::Unavailable, Applied::NotApplied, detail, next_step)
+}

@@ -1,0 +1,151 @@
+//! Helpers for the tests of jobs, which need no sleeps.
+
+use std::{
+    fmt,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use crate::{
+    Error, Keyspace,
+    client::lock,
+    jobs::{Handler, Job, JobName, JobState, Worker, WorkerError, boxed},
+    streams::{DueTime, Group, Stream},
+};
+
+/// Interval at which [`skip_waits`] checks that a record was appended.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// The workers of a program, with their handlers.
+///
+/// ```no_run
+/// use quorate::{jobs::Job, testing};
+///
+/// # async fn send(job: Job) -> Result<(), quorate::Error> { Ok(()) }
+/// # async fn test(shop: quorate::Keyspace) -> Result<(), quorate::Error> {
+/// let workers = testing::Workers::new().with(shop.group("senders").worker(["emails"]), send);
+/// assert_eq!(workers.run_until_idle().await?.len(), 1, "the first attempt fails");
+/// testing::skip_waits(&shop).await?;
+/// assert!(workers.run_until_idle().await?.is_empty());
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Default)]
+#[must_use]
+pub struct Workers(Vec<(Worker, Handler)>);
+
+impl Workers {
+    /// No workers.
+    pub fn new() -> Workers {
+        Workers::default()
+    }
+
+    /// Adds a worker, with the handler for its [`run`](Worker::run).
+    pub fn with<E: fmt::Display, F: Future<Output = Result<(), E>> + Send + 'static>(
+        mut self,
+        worker: Worker,
+        handler: impl Fn(Job) -> F + Send + Sync + 'static,
+    ) -> Workers {
+        self.0.push((worker, boxed(handler)));
+        self
+    }
+
+    /// Runs each worker until none has a ready job, also if handlers append jobs for each other. Returns the errors of
+    /// the jobs.
+    ///
+    /// # Errors
+    /// As for [`Worker::run`].
+    pub async fn run_until_idle(&self) -> Result<Vec<WorkerError>, Error> {
+        let (errors, has_worked) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(true)));
+        while has_worked.swap(false, Ordering::Relaxed) {
+            for (worker, handler) in &self.0 {
+                let (errors, on_error) = (Arc::clone(&errors), Arc::clone(&worker.on_error));
+                let worker = worker.clone().until_idle().on_error(move |error| {
+                    on_error(error);
+                    if !matches!(error, WorkerError::Request(_) | WorkerError::Removed(_)) {
+                        lock(&errors).push(error.clone());
+                    }
+                });
+                let (has_worked, handler) = (Arc::clone(&has_worked), Arc::clone(handler));
+                let noting: Handler = Arc::new(move |job| {
+                    has_worked.store(true, Ordering::Relaxed);
+                    handler(job)
+                });
+                worker.run_boxed(noting, std::future::pending::<()>()).await?;
+            }
+        }
+        let errors = lock(&errors).clone();
+        Ok(errors)
+    }
+}
+
+impl fmt::Debug for Workers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|(worker, _)| worker)).finish()
+    }
+}
+
+/// Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
+/// ready. Schedules keep their times: [`Stream::run_schedule`] appends their records.
+///
+/// # Errors
+/// If the node does not respond.
+pub async fn skip_waits(keyspace: &Keyspace) -> Result<usize, Error> {
+    let mut count = 0;
+    for stream in all(|after| keyspace.streams(after).into_future(), |page| (page.items, page.next)).await? {
+        count += skip_delays(&keyspace.stream(&stream.name)).await?;
+    }
+    for group in all(|after| keyspace.groups(after).into_future(), |page| (page.items, page.next)).await? {
+        if group.shared {
+            count += skip_backoffs(&keyspace.group(&group.name)).await?;
+        }
+    }
+    Ok(count)
+}
+
+async fn skip_delays(stream: &Stream) -> Result<usize, Error> {
+    let records =
+        all(|after| stream.delayed_records(after).into_future(), |page| (page.records, page.next)).await?;
+    for record in &records {
+        stream.move_delayed(record.id.as_str(), DueTime::at_ms(0)).await?;
+        // The leader appends a named record in a step of its own.
+        while stream.delayed_record(record.id.as_str()).await?.record.is_some() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+    Ok(records.len())
+}
+
+async fn skip_backoffs(group: &Group) -> Result<usize, Error> {
+    let mut count = 0;
+    for queue in group.queues().await?.queues {
+        let stream = queue.stream.as_str();
+        let jobs = all(
+            |after| group.jobs(stream, JobState::Retrying, after).into_future(),
+            |page| (page.jobs, page.next),
+        );
+        for job in jobs.await? {
+            group.run_job(&JobName::new(stream, job.record.partition, job.record.offset)).await?;
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
+/// The items of all pages of a list.
+async fn all<P, T>(
+    read: impl Fn(Option<&str>) -> crate::calls::CallFuture<P>,
+    split: fn(P) -> (Vec<T>, Option<String>),
+) -> Result<Vec<T>, Error> {
+    let (mut items, mut after) = (Vec::new(), None::<String>);
+    loop {
+        let (page, next) = split(read(after.as_deref()).await?);
+        items.extend(page);
+        if next.is_none() {
+            return Ok(items);
+        }
+        after = next;
+    }
+}

@@ -1,0 +1,70 @@
+//! The header `traceparent` of the records that a call appends or delays.
+//!
+//! A repeated request must be equal to the first, although its span differs. An automatic idempotency key therefore
+//! ends in the `traceparent` of its records, and a request under the caller's own key gives its records none.
+
+use serde_json::{Value, json};
+
+use crate::{
+    TraceContext,
+    outgoing::{AUTOMATIC_KEY_PREFIX, Outgoing},
+    trace::HEADER,
+    txn::encoded,
+};
+
+impl Outgoing {
+    /// Gives the header to each record that lacks it.
+    pub fn trace_records(&mut self) {
+        let Some(key) = self.idempotency_key.as_deref().filter(|key| key.starts_with(AUTOMATIC_KEY_PREFIX))
+        else {
+            return;
+        };
+        let earlier = key.split_once('.').map(|(_, parent)| parent.to_owned());
+        let is_new = earlier.is_none();
+        let current =
+            || TraceContext::of_current_span().filter(|_| self.is_key_automatic).map(|it| it.to_string());
+        let Some(parent) = earlier.or_else(current).filter(|_| appends(&self.path)) else { return };
+        let Ok(mut document) = serde_json::from_slice::<Value>(&self.body) else { return };
+        if add_headers(&mut document, &parent) {
+            self.body = document.to_string().into();
+            if is_new {
+                self.idempotency_key = Some(format!("{key}.{parent}"));
+            }
+        }
+    }
+}
+
+fn appends(path: &str) -> bool {
+    // The path begins with `/v1/keyspaces/NAME`.
+    let rest: Vec<&str> = path.split('/').skip(4).collect();
+    matches!(rest[..], ["txn"] | ["streams", _, "records", "batch"] | ["streams", _, "delayed", _])
+}
+
+/// Returns whether any record has got the header.
+fn add_headers(document: &mut Value, parent: &str) -> bool {
+    let mut has_added = false;
+    let mut add = |record: Option<&mut Value>| {
+        let Some(record) = record.and_then(Value::as_object_mut) else { return };
+        let Some(headers) = record.entry("headers").or_insert(json!([])).as_array_mut() else { return };
+        let in_base64 = json!(encoded(HEADER));
+        if !headers.iter().any(|header| header["name"] == HEADER || header["name_base64"] == in_base64) {
+            headers.push(json!({"name_base64": in_base64, "value": parent}));
+            has_added = true;
+        }
+    };
+    add(document.get_mut("record"));
+    for record in list(document, "records") {
+        add(Some(record));
+    }
+    for branch in ["then", "else"] {
+        for operation in list(document, branch) {
+            add(operation.get_mut("append"));
+            add(operation.pointer_mut("/put_delayed/record"));
+        }
+    }
+    has_added
+}
+
+fn list<'a>(document: &'a mut Value, name: &str) -> &'a mut [Value] {
+    document.get_mut(name).and_then(Value::as_array_mut).map(Vec::as_mut_slice).unwrap_or_default()
+}
