@@ -1,26 +1,16 @@
 //! A command, and all processes that it starts.
 //!
 //! The command is a child of this process, and stays in its group, so that it keeps the terminal. This process adopts
-//! the command's orphans. Its only other child is the *guard*, which kills the command's processes if this process
-//! dies first, as by SIGKILL. The guard finds them by their parents, and the orphans by a variable that they inherit.
+//! the command's orphans. Its only other child is the [`Guard`].
 
-use std::{
-    collections::BTreeSet,
-    ffi::OsString,
-    io::{self, Write},
-    os::unix::process::CommandExt,
-    process::{Child, Command, Stdio},
-    time::Duration,
-};
+use std::{collections::BTreeSet, io, process::Command, time::Duration};
 
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getsid, kill_process, wait};
-use sysinfo::{Process, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
+use sysinfo::{Process, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 use tokio::signal::unix::{self, SignalKind};
 
-/// The name under which this program runs as a guard.
-const GUARD_NAME: &str = "lock-guard";
-/// The line that lets a guard end without killing the daemons that the command has left.
-const WORK_IS_OVER: &str = "over";
+use crate::guard::Guard;
+
 /// Time after which the table of processes is read again, since no signal announces that a process has left the session.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// Time after which the processes that a kill has missed are killed too.
@@ -31,9 +21,7 @@ pub struct Descendants {
     command: Pid,
     /// The end of the command itself.
     status: Option<WaitStatus>,
-    /// Its input is a pipe, which closes when this process ends. The last line is the command's process ID, while that
-    /// ID cannot belong to another process.
-    guard: Child,
+    guard: Guard,
     child_signals: unix::Signal,
 }
 
@@ -46,23 +34,9 @@ impl Descendants {
         #[cfg(target_os = "linux")]
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         let child_signals = unix::signal(SignalKind::child())?;
-        let variable = format!("QUORATE_GUARD_{:016X}", fastrand::u64(..));
-        // The link stays valid if an upgrade replaces the program's file.
-        let program =
-            if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
-        let mut guard = Command::new(program);
-        // In a group of its own, the guard outlives a signal to this process's group.
-        guard.arg0(GUARD_NAME).arg(&variable).process_group(0);
-        let guard = guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let command = Pid::from_child(&command.env(variable, "1").spawn()?);
-        let mut work = Descendants { command, status: None, guard, child_signals };
-        work.tell_guard(&command.as_raw_nonzero().to_string());
-        Ok(work)
-    }
-
-    fn tell_guard(&mut self, line: &str) {
-        // The work continues even if somebody has killed the guard.
-        let _ = self.guard.stdin.as_mut().map(|input| writeln!(input, "{line}"));
+        let mut guard = Guard::start()?;
+        let command = Pid::from_child(&guard.spawn(command)?);
+        Ok(Descendants { command, status: None, guard, child_signals })
     }
 
     /// Waits for the end of the command and of its descendants, and returns the command's status. A daemon, which has
@@ -79,7 +53,7 @@ impl Descendants {
             if self.processes().iter().any(counts) {
                 let _ = tokio::time::timeout(LOOK_AGAIN_AFTER, self.child_signals.recv()).await;
             } else if !self.reap() {
-                self.tell_guard(WORK_IS_OVER);
+                self.guard.dismiss();
                 return status;
             }
         }
@@ -92,7 +66,7 @@ impl Descendants {
             has_reaped = true;
             if pid == self.command {
                 self.status = Some(status);
-                self.tell_guard("");
+                self.guard.forget(pid);
             }
         }
         has_reaped
@@ -118,7 +92,7 @@ impl Descendants {
 }
 
 /// The living processes that a test selects, and their descendants, parents first.
-fn with_descendants(details: ProcessRefreshKind, is_root: impl Fn(&Process) -> bool) -> Option<Vec<Pid>> {
+pub fn with_descendants(details: ProcessRefreshKind, is_root: impl Fn(&Process) -> bool) -> Option<Vec<Pid>> {
     let mut system = System::new().ok()?;
     system.refresh_processes_specifics(ProcessesToUpdate::All, true, details.without_tasks());
     let (mut found, mut known) = (Vec::new(), BTreeSet::new());
@@ -132,30 +106,4 @@ fn with_descendants(details: ProcessRefreshKind, is_root: impl Fn(&Process) -> b
     }
     let living = found.into_iter().filter(|it| it.status() != ProcessStatus::Zombie);
     Some(living.filter_map(|it| Pid::from_raw(it.pid().as_u32().cast_signed())).collect())
-}
-
-/// Does the work of a guard, if this process was started as a guard. Returns whether it was.
-pub fn run_as_guard() -> bool {
-    let arguments = Vec::from_iter(std::env::args_os());
-    let [name, variable] = &arguments[..] else { return false };
-    if name != GUARD_NAME {
-        return false;
-    }
-    let last_line = io::stdin().lines().map_while(Result::ok).last().unwrap_or_default();
-    if last_line == WORK_IS_OVER {
-        return true;
-    }
-    let (mut command, mut mark) = (last_line.parse::<u32>().ok(), OsString::from(variable));
-    mark.push("=1");
-    let details = ProcessRefreshKind::nothing().with_environ(UpdateKind::Always);
-    loop {
-        let is_root = |it: &Process| Some(it.pid().as_u32()) == command || it.environ().contains(&mark);
-        let work = with_descendants(details, is_root).unwrap_or_default();
-        // A process of another user cannot be killed.
-        if work.into_iter().filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).count() == 0 {
-            return true;
-        }
-        command = None;
-        std::thread::sleep(KILL_AGAIN_AFTER);
-    }
 }

@@ -17,6 +17,7 @@ mod descendants;
 mod dev;
 mod differing;
 mod events;
+mod guard;
 mod jobs;
 mod kafka;
 mod keyspaces;
@@ -54,7 +55,7 @@ use cli_support::{client, failure, input, output, progress};
 use failure::{Failure, IgnoredOption};
 
 fn main() -> ExitCode {
-    if descendants::run_as_guard() {
+    if guard::run_as_guard() {
         return ExitCode::SUCCESS;
     }
     let line = args::behind_command(&Cli::command(), std::env::args_os());

@@ -172,9 +172,10 @@ job together with its writes: see `ack` in `quorate txn --help`.
   any other end   fails the attempt, with the end of standard error as the job's error
 
 A job can run more than once. At the time limit, or if the job's lease is lost, the program's
-process group gets SIGTERM, and SIGKILL 2 s later. After SIGINT or SIGTERM, the command takes no
-more jobs, and waits for --grace-ms or a second signal. It then ends the programs, and their jobs
-lose no attempt. `quorate jobs` shows and mends the queue.")]
+process group gets SIGTERM, and SIGKILL 2 s later. After SIGINT, SIGTERM or SIGHUP, the command takes
+no more jobs, and waits for --grace-ms, or for a further signal after more than a second. It then
+ends the programs, and their jobs lose no attempt. If the command is killed, its programs are killed
+too. `quorate jobs` shows and mends the queue.")]
 pub struct Work {
     /// Names of up to 16 streams. A later stream gives jobs only if the earlier streams have too few
     #[arg(value_name = "STREAM", required = true, value_parser = NonEmptyStringValueParser::new())]
@@ -191,7 +192,7 @@ pub struct Work {
     /// Time after which the jobs of a killed worker fail; a running worker renews its leases
     #[arg(long, value_name = "MS", default_value_t = LEASE_MS_DEFAULT, value_parser = units::milliseconds(100..=LEASE_MS_MAX))]
     pub lease_ms: u64,
-    /// Time for which programs may continue after SIGINT or SIGTERM
+    /// Time for which programs may continue after SIGINT, SIGTERM or SIGHUP
     #[arg(long, value_name = "MS", default_value = "25s", value_parser = units::milliseconds(0..=JOB_DELAY_MS_MAX))]
     pub grace_ms: u64,
     /// Exit once no program runs and no job is ready, and fail instead of waiting during an outage

@@ -1,8 +1,12 @@
 //! `quorate stream work`: runs a program for each job, on the worker of the client library.
 
+mod children;
 mod program;
 
 use std::{
+    io,
+    os::unix::process::ExitStatusExt,
+    process::ExitStatus,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -10,14 +14,19 @@ use std::{
     time::Duration,
 };
 
-use cli_support::{signals::StopSignals, streams::CommandKeyspace};
+use children::Children;
+use cli_support::streams::CommandKeyspace;
 use program::{END_MAX, Program};
 use quorate::{
     Code,
-    jobs::{Job, WorkerError},
+    jobs::{Job, StopRequests, WorkerError},
 };
+use rustix::{io::Errno, process::Signal};
 use serde_json::json;
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use crate::{
     args::jobs::Work,
@@ -29,6 +38,8 @@ use crate::{
 
 /// The exit code with which a program rejects its job: `EX_DATAERR` of sysexits.
 const REJECTED: i32 = 65;
+/// A shell reports the end of its child by a signal as this code plus the signal's number.
+const SIGNALLED: i32 = 128;
 
 /// The command passes these phases in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +55,7 @@ enum Phase {
 struct Runner {
     args: Work,
     json: bool,
+    children: Children,
     phase: watch::Sender<Phase>,
     /// The cause of the stop, if it is a failure.
     failure: Mutex<Option<Failure>>,
@@ -57,7 +69,8 @@ struct Runner {
 /// # Errors
 /// If the program cannot be started, or the cluster rejects the worker. Failed jobs are no error.
 pub async fn run(args: Work, json: bool) -> Result<(), Failure> {
-    let (remote, signals) = (CommandKeyspace::of(&args.connection)?, StopSignals::listen()?);
+    let (remote, signals) = (CommandKeyspace::of(&args.connection)?, StopRequests::listen()?);
+    let children = Children::new(args.concurrency)?;
     // The handler ends its program in order, before the worker would drop the handler.
     let with_end = |ms| Duration::from_millis(ms) + END_MAX;
     let mut worker = (remote.keyspace.group(&args.group).worker(&args.streams))
@@ -73,15 +86,17 @@ pub async fn run(args: Work, json: bool) -> Result<(), Failure> {
     }
     let (failure, succeeded, failed, rejected) = Default::default();
     let phase = watch::Sender::new(Phase::Working);
-    let runner = Arc::new(Runner { args, json, phase, failure, succeeded, failed, rejected });
+    let runner = Arc::new(Runner { args, json, children, phase, failure, succeeded, failed, rejected });
     let (reporter, handler) = (Arc::clone(&runner), Arc::clone(&runner));
     let working = worker
         .on_error(move |error| reporter.report(error))
         .run(move |job| Arc::clone(&handler).handle(job), runner.reached(Phase::Stopping));
-    tokio::select! {
-        result = working => result.map_err(|error| CallError::of_read(&error))?,
+    let result = tokio::select! {
+        result = working => result,
         () = runner.follow(signals) => unreachable!("it never ends"),
-    }
+    };
+    runner.children.dismiss_guard();
+    result.map_err(|error| CallError::of_read(&error))?;
     if let Some(failure) = runner.failure.lock().expect("not poisoned").take() {
         return Err(failure);
     }
@@ -99,22 +114,38 @@ pub async fn run(args: Work, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether a signal that stops a worker has ended the program.
+fn was_stopped(status: ExitStatus) -> bool {
+    let number = status.signal().or(status.code().map(|code| code - SIGNALLED));
+    [Signal::INT, Signal::TERM, Signal::HUP].iter().any(|signal| number == Some(signal.as_raw()))
+}
+
+/// The next step after a program has failed to start.
+fn advice(error: &io::Error) -> &'static str {
+    match Errno::from_io_error(error) {
+        Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM) => {
+            "lower --concurrency, or raise the limits of open files, processes and memory (`ulimit -a`)"
+        }
+        _ => "name an executable program after `--`",
+    }
+}
+
 impl Runner {
     async fn handle(self: Arc<Self>, job: Job) -> Result<(), String> {
-        let mut program = match Program::start(&self.args, &job) {
+        let mut program = match Program::start(&self.args, &job, &self.children) {
             Ok(program) => program,
             Err(error) => {
                 let name = readable(self.args.command[0].as_encoded_bytes());
                 let failure =
                     Failure::error(format!("cannot run {name}: {error}; no job has lost an attempt"));
-                self.fail(failure.next("name an executable program after `--`"));
+                self.fail(failure.next(advice(&error)));
                 return job.release().await.map_err(|error| error.to_string());
             }
         };
         let time_limit = Duration::from_millis(self.args.time_limit_ms);
         let ended = tokio::select! {
             biased;
-            status = program.wait() => Ok(status.map_err(|error| error.to_string())?),
+            status = program.wait() => Ok(status),
             () = job.lost() => Err(Some("the program was ended, because its lease is lost".to_owned())),
             () = sleep(time_limit) => Err(Some(format!("the program has exceeded its time limit of {time_limit:?}"))),
             () = self.reached(Phase::Ending) => Err(None),
@@ -131,13 +162,21 @@ impl Runner {
         };
         program.drain().await;
         if status.success() {
+            program.leave();
             self.succeeded.fetch_add(1, Ordering::Relaxed);
             return Ok(());
         }
         let error = program
             .error(&status.code().map_or_else(|| status.to_string(), |code| format!("exit code {code}")));
+        // The rest of a failed program must not run beside the job's next attempt.
+        drop(program);
         if status.code() != Some(REJECTED) {
-            return Err(error);
+            // A service manager signals all processes, and the program may be the first to notice.
+            let lag = if was_stopped(status) { StopRequests::LAG_MAX } else { Duration::ZERO };
+            return match timeout(lag, self.reached(Phase::Stopping)).await {
+                Ok(()) => job.release().await.map_err(|error| error.to_string()),
+                Err(_) => Err(error),
+            };
         }
         match job.reject(&error).await {
             Ok(()) => {
@@ -198,17 +237,17 @@ impl Runner {
     }
 
     /// Advances the phase at signals and at the end of the grace period.
-    async fn follow(&self, mut signals: StopSignals) {
+    async fn follow(&self, mut signals: StopRequests) {
         let grace = Duration::from_millis(self.args.grace_ms);
         tokio::select! {
-            cause = signals.next() => if !self.json {
-                tell!("{cause}: running programs have {grace:?} to finish; a second signal ends them");
+            () = signals.recv() => if !self.json {
+                tell!("stopping: running programs have {grace:?} to finish; a second signal ends them");
             },
             () = self.reached(Phase::Stopping) => {}
         }
         self.enter(Phase::Stopping);
         tokio::select! {
-            _ = signals.next() => {}
+            () = signals.recv() => {}
             () = sleep(grace) => {}
         }
         self.enter(Phase::Ending);

@@ -6,8 +6,8 @@
 use std::{
     ffi::OsStr,
     io::{self, Write},
-    os::unix::ffi::OsStrExt,
-    process::{ExitStatus, Stdio},
+    os::unix::{ffi::OsStrExt, process::CommandExt},
+    process::{Command, ExitStatus, Stdio},
     time::Duration,
 };
 
@@ -15,11 +15,12 @@ use quorate::jobs::Job;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    process::{Child, ChildStderr, Command},
+    process::{ChildStderr, ChildStdin},
     sync::watch,
     time::timeout,
 };
 
+use super::children::{Children, Status};
 use crate::args::jobs::Work;
 
 /// Time between SIGTERM and SIGKILL.
@@ -34,15 +35,15 @@ const TAIL_BYTES_MAX: usize = 400;
 const KEY_BYTES_MAX: usize = 64 * 1024;
 
 pub struct Program {
-    child: Child,
-    /// The process group, until the program has ended.
+    status: Status,
+    /// The process group, until the program has succeeded, or the group was ended.
     group: Option<Pid>,
     /// The end of standard error. The channel closes with the pipe.
     tail: watch::Receiver<Vec<u8>>,
 }
 
 impl Program {
-    pub fn start(args: &Work, job: &Job) -> io::Result<Program> {
+    pub fn start(args: &Work, job: &Job, children: &Children) -> io::Result<Program> {
         let (name, arguments) = args.command.split_first().expect("clap demands a program");
         let mut command = Command::new(name);
         command.args(arguments).process_group(0).stdin(Stdio::piped()).stderr(Stdio::piped());
@@ -58,21 +59,26 @@ impl Program {
             Some(key) => command.env("QUORATE_JOB_KEY", OsStr::from_bytes(key)),
             None => command.env_remove("QUORATE_JOB_KEY"),
         };
-        let mut child = command.spawn()?;
-        let (mut input, value) = (child.stdin.take().expect("a pipe"), job.value.clone().unwrap_or_default());
+        let (mut child, status) = children.spawn(&mut command)?;
+        let (sender, tail) = watch::channel(Vec::new());
+        let program = Program { status, group: Some(Pid::from_child(&child)), tail };
+        let mut input = ChildStdin::from_std(child.stdin.take().expect("a pipe"))?;
+        let value = job.value.clone().unwrap_or_default();
         // The program need not read its input.
         tokio::spawn(async move { drop(input.write_all(&value).await) });
-        let (sender, tail) = watch::channel(Vec::new());
-        tokio::spawn(pass_through(child.stderr.take().expect("a pipe"), sender));
-        let group = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        Ok(Program { child, group, tail })
+        tokio::spawn(pass_through(ChildStderr::from_std(child.stderr.take().expect("a pipe"))?, sender));
+        Ok(program)
     }
 
-    /// Waits until the program ends by itself. It is safe to cancel.
-    pub async fn wait(&mut self) -> io::Result<ExitStatus> {
-        let status = self.child.wait().await?;
+    /// Waits until the program ends. It is safe to cancel.
+    pub async fn wait(&mut self) -> ExitStatus {
+        let ended = self.status.wait_for(Option::is_some).await.ok().and_then(|status| *status);
+        ended.expect("the sender outlives the program")
+    }
+
+    /// Lets the program's background processes continue.
+    pub fn leave(&mut self) {
         self.group = None;
-        Ok(status)
     }
 
     /// Waits briefly for the end of standard error.
@@ -86,12 +92,12 @@ impl Program {
         // Children of the program have its standard error too, and so get their time.
         let _ = timeout(TERMINATION_MAX, async {
             self.until_closed().await;
-            self.child.wait().await
+            self.wait().await
         })
         .await;
         self.signal(Signal::KILL);
         self.group = None;
-        let _ = timeout(DRAIN_MAX, self.child.wait()).await;
+        let _ = timeout(DRAIN_MAX, self.wait()).await;
     }
 
     /// The cause, followed by the end of standard error.

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, BufReader},
-    process::{Child, ChildStdout},
+    process::{Child, ChildStdout, Command},
 };
 
 use crate::cluster::Cluster;
@@ -24,6 +24,8 @@ async fn programs_work_and_operators_mend() {
         exit_codes_decide(&cluster).await;
         operators_mend(&cluster).await;
         programs_are_ended(&cluster).await;
+        a_killed_worker_leaves_no_program(&cluster).await;
+        the_limit_of_files_is_raised_or_named(&cluster).await;
     };
     tokio::time::timeout(PATIENCE, all).await.expect("the test ends in time");
 }
@@ -112,4 +114,26 @@ async fn programs_are_ended(cluster: &Cluster) {
     let cancelled = hanging(cluster, "--lease-ms 1s --until-idle --json").await;
     cluster.run(0, "jobs cancel senders slow --offset 0").await;
     assert!(ended(cancelled).await.contains(r#""event":"lost""#));
+}
+
+async fn a_killed_worker_leaves_no_program(cluster: &Cluster) {
+    cluster.run(0, "stream put slow b").await;
+    let (mut worker, mut output) = hanging(cluster, "--lease-ms 30m").await;
+    worker.kill().await.unwrap();
+    // The output ends with the last process of the program.
+    assert_eq!(output.read_to_string(&mut String::new()).await.unwrap(), 0);
+}
+
+async fn the_limit_of_files_is_raised_or_named(cluster: &Cluster) {
+    cluster.run(0, "stream create many").await;
+    cluster.run(0, "stream put many a").await;
+    let below = async |limit: &str| {
+        let line = work("many", "--concurrency 100 --until-idle -- sh -c 'ulimit -n'");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("ulimit {limit} && exec \"$0\" {line}"), env!("CARGO_BIN_EXE_quorate")]);
+        shell.env("QUORATE_ENDPOINTS", &cluster.endpoints[0]).output().await.unwrap()
+    };
+    let refused = below("-n 200").await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("needs 264 open files, but the limit is 200"));
+    assert_eq!(below("-Sn 200").await.stdout, b"264\n");
 }
