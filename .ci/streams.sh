@@ -10,15 +10,15 @@ step_jobs() {
     process http_api/jobs
 }
 
-step workers waits 15 "handlers' behaviours and signals, against each client's worker" \
-    release python-client go-client cc typescript-client npm javascript-runtimes
+step workers waits 15 "handlers' behaviours and signals, against each client's worker and stream work" \
+    release programs python-client go-client cc typescript-client npm javascript-runtimes
 step_workers() {
     process_in_venv http_api/workers/table
     process_in_venv http_api/workers/table --columns bun deno
 }
 
-step traces works 15 "one trace from a producer to its job's writes, in Python, TypeScript and Go" \
-    release python-client kafka-libraries opentelemetry go-client typescript-client npm
+step traces works 15 "one trace from a producer to its job's writes, in each client" \
+    release programs python-client kafka-libraries opentelemetry go-client typescript-client npm
 step_traces() {
     go -C clients/go/quorateotel vet -buildvcs=false .
     process_in_venv http_api/workers/traces/traces

@@ -14,7 +14,7 @@ pub async fn order_and_send() -> Result<(), Error> {
     shop.transact([], order, []).await?;
 
     let worker = shop.group("senders").worker(["webhooks"]).concurrency(20);
-    worker.until_idle().run(send, tokio::signal::ctrl_c()).await?;
+    worker.until_idle().run_until_signal(send).await?;
     println!("sent: {}", shop.get("sent").await?.text().unwrap_or("0"));
     Ok(())
 }

@@ -10,6 +10,7 @@ prints the line `begun BEHAVIOUR ATTEMPT`, and then acts as the job's text says:
 - `blocks` does the same, but occupies its thread or event loop.
 - `finishes` waits, and then finishes the job in a transaction that increments the key STREAM.
 - `child` runs CHILD with `sh -c`, and fails if that does.
+- `orphans` leaves CHILD without a parent, and returns.
 """
 
 import argparse
@@ -25,6 +26,8 @@ from http_api import client_copies
 HERE = Path(__file__).resolve().parent
 # The programs get this text in the variable CHILD. The child inherits their standard output.
 CHILD = "echo child $$; exec sleep 600"
+# A library leaves the processes of its program alone.
+OF_PROGRAMS = frozenset({"orphans"})
 
 
 @dataclass(frozen=True)
@@ -33,7 +36,7 @@ class Column:
     # Builds the program in a scratch folder, and returns its command.
     build: Callable[[argparse.Namespace, str], list[str]]
     # The behaviours that the worker's language does not have.
-    lacks: frozenset[str] = frozenset()
+    lacks: frozenset[str] = OF_PROGRAMS
 
 
 def python(kind: str, _options: argparse.Namespace, _scratch: str) -> list[str]:
@@ -58,12 +61,30 @@ def go(_options: argparse.Namespace, scratch: str) -> list[str]:
     return ["env", "GORACE=halt_on_error=1 atexit_sleep_ms=0", client_copies.build_go(program)]
 
 
+def rust_example(name: str, options: argparse.Namespace, _scratch: str) -> list[str]:
+    """Finds an example of the Rust client beside the binary, or where Cargo has built it."""
+    places = [Path(options.binary).parent / folder / name for folder in ("", "examples")]
+    found = [str(place) for place in places if place.is_file()]
+    assert found, f"{places[0]} is missing: build it with `cargo build --workspace --example {name}`"
+    return found[:1]
+
+
+def command(options: argparse.Namespace, _scratch: str) -> list[str]:
+    return [sys.executable, str(HERE / "command.py"), options.binary]
+
+
 COLUMNS = {
     column.name: column
     for column in (
         *(Column(f"python-{kind}", functools.partial(python, kind)) for kind in ("threads", "tasks")),
         # Nothing can catch `process.exit`.
-        *(Column(name, functools.partial(javascript, name), frozenset({"exits"})) for name in client_copies.RUNTIMES),
+        *(
+            Column(name, functools.partial(javascript, name), OF_PROGRAMS | {"exits"})
+            for name in client_copies.RUNTIMES
+        ),
         Column("go", go),
+        Column("rust", functools.partial(rust_example, "table_worker")),
+        # A program's transaction is a command of its own, which the worker cannot repeat.
+        Column("command", command, frozenset({"finishes"})),
     )
 }

@@ -62,6 +62,13 @@ def child_can_be_terminated(stage: Stage) -> None:
     assert not stage.exits_within(0)
 
 
+def orphan_is_reaped(stage: Stage) -> None:
+    stage.start("orphans")
+    stage.wait_for_jobs()
+    os.kill(orphan := stage.child(), SIGTERM)
+    wait_until("the orphan is reaped", lambda: not os.path.exists(f"/proc/{orphan}"))
+
+
 def doubled_signal_is_one_stop(which: Signals, stage: Stage) -> None:
     stage.start("waits", "returns")
     for _ in range(2):
@@ -117,6 +124,7 @@ ROWS: dict[str, tuple[Callable[[Stage], None], set[str]]] = {
     "finishes-in-outage": (partial(work_is_reported_after_an_outage, "finishes"), {"finishes"}),
     "waits-through-outage": (outage_costs_no_attempt, set()),
     "terminated-child": (child_can_be_terminated, set()),
+    "orphan": (orphan_is_reaped, {"orphans"}),
     **{
         f"{name}-{which.name.lower()}": (partial(row, which), set[str]())
         for name, row in (("doubled", doubled_signal_is_one_stop), ("group", stop_of_the_group_costs_no_attempt))

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""One table of handlers' behaviours and of signals, against the worker of each client.
+"""One table of handlers' behaviours and of signals, against each client's worker and `quorate stream work`.
 
 usage: table.py BINARY [--only ROW...] [--columns COLUMN...]
 

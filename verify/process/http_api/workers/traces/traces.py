@@ -28,6 +28,7 @@ import harness
 from harness import programs
 from harness.deadlines import wait_until
 from http_api import client_copies
+from http_api.workers.columns import rust_example
 from observability.slow_requests import collecting, exporting
 
 HERE = Path(__file__).resolve().parent
@@ -46,11 +47,11 @@ class Span(NamedTuple):
     has_failed: bool
 
 
-def python(_folder: str) -> list[str]:
+def python(_options: argparse.Namespace, _folder: str) -> list[str]:
     return [sys.executable, str(HERE / "traced.py")]
 
 
-def typescript(folder: str) -> list[str]:
+def typescript(_options: argparse.Namespace, folder: str) -> list[str]:
     client = client_copies.copy("typescript", folder)
     shutil.copytree(HERE / "typescript", client / "traced", ignore=shutil.ignore_patterns("*.ts"))
     programs.prepare(["npm", "install", "--no-package-lock", "--no-audit", "--no-fund"], cwd=client / "traced")
@@ -60,13 +61,19 @@ def typescript(folder: str) -> list[str]:
     return ["node", str(client / "dist/examples/traced.js")]
 
 
-def go(folder: str) -> list[str]:
+def go(_options: argparse.Namespace, folder: str) -> list[str]:
     programs.prepare(["go", "build", "-buildvcs=false", "-o", program := f"{folder}/traced"], cwd=HERE / "go")
     return [program]
 
 
-def check(build: Callable[[str], list[str]], options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    command = [*build(folder), "jobs", f"~auto:1.00-{EARLIER[0]}-{EARLIER[1]}-01"]
+def rust(options: argparse.Namespace, folder: str) -> list[str]:
+    return rust_example("traced", options, folder)
+
+
+def check(
+    build: Callable[[argparse.Namespace, str], list[str]], options: argparse.Namespace, folder: str, _dice: Random
+) -> str:
+    command = [*build(options, folder), "jobs", f"~auto:1.00-{EARLIER[0]}-{EARLIER[1]}-01"]
     with exporting(options.binary, folder) as servers, collecting(servers) as collector:
         collector.may_respond.set()
         servers.launch().wait_version(DELAY_VERSION)
@@ -101,5 +108,5 @@ def check(build: Callable[[str], list[str]], options: argparse.Namespace, folder
 
 if __name__ == "__main__":
     harness.main_of_parts(
-        "traces", __doc__, {build.__name__: partial(check, build) for build in (python, typescript, go)}
+        "traces", __doc__, {build.__name__: partial(check, build) for build in (python, typescript, go, rust)}
     )
