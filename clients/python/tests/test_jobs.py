@@ -156,6 +156,21 @@ def test_the_calls_of_a_job_and_of_an_operator(keyspace: Keyspace) -> None:
     assert counts(group) == {}
 
 
+def test_a_dead_job_and_the_finished_jobs_behind_it_are_no_lag(keyspace: Keyspace) -> None:
+    group = queue(keyspace, "dead", "finished", "waiting")
+    worker = group.worker("jobs")
+
+    def handle(job: Job) -> None:
+        if job.text == "dead":
+            job.reject("gone")
+        elif job.text == "waiting":
+            worker.stop()
+            job.snooze(3600)
+
+    worker.run(handle)
+    assert [(at.committed, at.lag) for at in group.describe().partitions] == [(0, 1)]
+
+
 def test_a_rejected_job_is_dead_without_a_dead_letter_stream(keyspace: Keyspace) -> None:
     group = queue(keyspace, "a")
     worker = group.worker("jobs")

@@ -2,13 +2,17 @@
 
 use std::cmp::Reverse;
 
+use access::Need;
 use axum::http::Method;
 use axum::{body::Body, response::Response};
 use gateway::{streams::age_ms, unexpected};
 use quorate_api::streams::{
     self as api, Confirmed, GroupPage, GroupState, Progress, ResetRequest, StreamLag,
 };
-use stream::{Answer, Change, GroupOffset, GroupSummary, Partition, Query, consume::Streams};
+use stream::{
+    Answer, Change, GroupOffset, GroupSummary, Partition, Query,
+    consume::{Streams, jobs::job_counts},
+};
 
 use super::{
     GROUP,
@@ -76,7 +80,10 @@ async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpPro
     let Answer::Group { summary, .. } = access.query(Query::Group { group: name.clone() }).await? else {
         return Err(unexpected().into());
     };
-    let (offsets, unavailable) = access.offsets(&name).await?;
+    let (mut offsets, unavailable) = access.offsets(&name).await?;
+    if summary.is_shared() && offsets.iter().any(|offset| offset.lag > 0) {
+        count_living_jobs(&call, &mut offsets).await?;
+    }
     let mut partitions: Vec<Progress> = offsets.into_iter().map(progress).collect();
     let mut streams = Vec::new();
     if let Some(limit) = limit {
@@ -91,6 +98,19 @@ async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpPro
         unavailable: partial::in_body(unavailable),
         receipt,
     }))
+}
+
+/// Replaces a shared group's lags. Its committed offset stays at a dead job, whatever the group finishes behind it.
+async fn count_living_jobs(call: &Call, offsets: &mut [GroupOffset]) -> Result<(), HttpProblem> {
+    let access = call.streams_under(Need::Visible(call.keyspace().to_owned().into()))?.partial(true);
+    let (queues, _) = job_counts(&access, &call.name()).await?;
+    for offset in offsets {
+        let queue = queues.iter().find(|queue| queue.stream == offset.at.stream);
+        if let Some(living) = queue.and_then(|queue| queue.living.get(&offset.at.partition)) {
+            (offset.lag, offset.oldest_ms) = *living;
+        }
+    }
+    Ok(())
 }
 
 /// `PUT groups/{group}/offsets`.

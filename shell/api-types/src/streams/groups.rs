@@ -85,7 +85,8 @@ pub struct StreamLag {
     pub stream: String,
     /// Number of the stream's partitions.
     pub partitions: u64,
-    /// Number of offsets that the group has not committed yet.
+    /// Number of offsets that the group has not committed yet. A shared group counts its jobs that are neither finished
+    /// nor dead.
     pub lag: u64,
     /// Age of the group's oldest uncommitted record in milliseconds, accurate to ten seconds.
     pub lag_ms: u64,
@@ -107,7 +108,8 @@ pub struct Progress {
     pub start: u64,
     /// Offset that the next appended record will get.
     pub high_watermark: u64,
-    /// Number of offsets that the group has not committed yet.
+    /// Number of offsets that the group has not committed yet. A shared group counts its jobs that are neither finished
+    /// nor dead.
     pub lag: u64,
     /// Age of the group's oldest uncommitted record in milliseconds, accurate to ten seconds.
     #[schemars(with = "u64")]

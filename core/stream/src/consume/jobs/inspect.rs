@@ -1,6 +1,6 @@
 //! An operator's counts and lists of jobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Job, ask, change_jobs, queues,
@@ -33,6 +33,8 @@ pub struct QueueCounts {
     pub unread_ms: Option<u64>,
     /// The longest time for which any other job has been ready, in milliseconds.
     pub due_for_ms: u64,
+    /// By partition: the number of jobs that are neither finished nor dead, and the wall time of the oldest.
+    pub living: BTreeMap<u32, (u64, Option<u64>)>,
     /// Whether the stream names the group, or a worker has asked for its jobs.
     is_queue: bool,
 }
@@ -91,16 +93,20 @@ async fn count<S: Streams>(
         all.removed += queue.removed;
         all.due_for_ms = all.due_for_ms.max(queue.due_for_ms);
         all.is_queue |= queue.has_workers;
+        let (mut living, mut oldest_ms) = (queue.counts.living(), None);
         if queue.next < queue.bounds.end {
             let unread = unread(streams, at.clone(), queue.next).await?;
             all.counts[JobState::Waiting] += unread.offsets;
             all.unread_ms = earlier(all.unread_ms, unread.oldest_ms);
+            (living, oldest_ms) = (living + unread.offsets, unread.oldest_ms);
         }
         if queue.oldest < queue.next {
-            all.oldest_ms = earlier(all.oldest_ms, unread(streams, at, queue.oldest).await?.oldest_ms);
+            oldest_ms = earlier(oldest_ms, unread(streams, at, queue.oldest).await?.oldest_ms);
         }
+        all.oldest_ms = earlier(all.oldest_ms, oldest_ms);
+        all.living.insert(queue.partition, (living, oldest_ms));
     }
-    Ok(QueueCounts { oldest_ms: earlier(all.oldest_ms, all.unread_ms), ..all })
+    Ok(all)
 }
 
 /// A place in the list of a stream's jobs.
