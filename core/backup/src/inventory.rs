@@ -146,10 +146,10 @@ fn of_provisional(row: ProvisionalRow) -> Treatment {
 fn of_stream(row: StreamRow) -> Treatment {
     use StreamRow::*;
     match row {
-        Head | Stream | Partition | Segment | Block | Delayed | Named | Defaults => BackedUp,
+        Head | Stream | Partition | Segment | Block | Delayed | Named | DelayedId | Defaults => BackedUp,
         Producer | Sequence | Aborted | Group | Progress | Skipped | JobQueue | JobSpan => BackedUp,
         Epoch | Name | Timer | Transactional | Shard | Spread | Uncopied | Start => Rebuilt,
-        Consumed | End | JobTurn | DelayedCounts | DelayedId | DelayedOrder => Rebuilt,
+        Consumed | End | JobTurn | DelayedCounts | DelayedOrder => Rebuilt,
         Guest | Hosts => OfOldCluster("open transactions are aborted"),
         Restore | Hidden | HiddenPartition | HiddenDelayed => OfOldCluster("its restore was not finished"),
         Membership => OfOldCluster("consumers join their groups again"),

@@ -83,7 +83,7 @@ impl Queue {
 }
 
 fn unique_job(step: &TxnStep) -> Option<(Partition, Route, String)> {
-    let TxnStep::Routed(RoutedStep { at, route, action: PartitionAction::AppendUnique(name, _) }) = step
+    let TxnStep::Routed(RoutedStep { at, route, action: PartitionAction::AppendUnique { name, .. } }) = step
     else {
         return None;
     };

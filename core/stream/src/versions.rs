@@ -246,7 +246,8 @@ impl TxnPart {
             | (
                 _,
                 Some(
-                    PartitionAction::AppendUnique(..) | PartitionAction::Dispatch(Dispatch::Appended { .. }),
+                    PartitionAction::AppendUnique { .. }
+                    | PartitionAction::Dispatch(Dispatch::Appended { .. }),
                 ),
             ) => true,
             _ => step.record().is_some_and(|record| record.due.is_relative()),
@@ -254,10 +255,18 @@ impl TxnPart {
         if self.steps().any(is_of_sixth_rules) {
             return Feature::SixthStreamRules.since();
         }
-        use PartitionAction::{AppendOfConsumer, CheckFinished, RemoveFinished};
+        use PartitionAction::{AppendOfConsumer, CheckFinished, NoteFull, NoteFullCentrally, RemoveFinished};
         let mut actions = self.steps().filter_map(TxnStep::action);
-        if actions.any(|action| matches!(action, AppendOfConsumer(_) | CheckFinished(_) | RemoveFinished(_)))
-        {
+        if actions.any(|action| {
+            matches!(
+                action,
+                AppendOfConsumer(_)
+                    | CheckFinished(_)
+                    | RemoveFinished(_)
+                    | NoteFull(_)
+                    | NoteFullCentrally(_)
+            )
+        }) {
             return Feature::Queues.since();
         }
         let is_delayed = |step: &TxnStep| {

@@ -53,8 +53,9 @@ def check_profiles():
 
 def names():
     """Returns the names of the bugs in the code."""
-    text = (ROOT / "core/types/src/planted/catalogue.rs").read_text()
-    return re.findall(r"^    (\w+),$", text.split("catalogue! {")[1].split("\n}")[0], re.MULTILINE)
+    texts = [(ROOT / "core/types/src/planted" / name).read_text() for name in ("catalogue.rs", "streams.rs")]
+    lists = "".join(text.split("\ncatalogue! {")[1].split("\n}")[0] for text in texts)
+    return re.findall(r"^    (\w+),$", lists, re.MULTILINE)
 
 
 def check_access_bugs(binary: str) -> None:

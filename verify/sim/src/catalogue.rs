@@ -198,7 +198,9 @@ pub fn search(bug: Planted) -> Search {
         Planted::RewriteOvertakesReset | Planted::DeletedGroupReturns | Planted::TakesNeedRoom => {
             Directed("core/node/tests/scenarios/queues.rs")
         }
-        Planted::NewLeaderFiresAgain | Planted::CancelAfterDue => Outcomes("jobs_schedules"),
+        Planted::NewLeaderFiresAgain | Planted::CancelAfterDue | Planted::AppendFreesName => {
+            Outcomes("jobs_schedules")
+        }
         Planted::RestoreDropsDone => Outcomes("jobs_restores"),
         Planted::DecideInLaterTerm
         | Planted::FinishIgnoresIndex

@@ -110,7 +110,7 @@ impl StreamCheck {
             Kind::Batches => each(section, |block: SegmentBlock| self.add_block(&block)),
             Kind::Aborted => each(section, |aborted: AbortedRecord| self.check_name(&aborted.stream)),
             Kind::Delayed | Kind::Named => each(section, |delayed: DelayedRecord| {
-                self.counts.delayed += u64::from(delayed.schedule.is_none());
+                self.counts.delayed += u64::from(delayed.schedule.is_none() && delayed.job_offset.is_none());
                 self.check_name(&delayed.stream)
             }),
             Kind::Producers => each(section, |producer: ProducerRecord| {

@@ -230,6 +230,9 @@ pub struct DelayedRecord {
     /// Wall time beyond which no debounce postpones the named record.
     #[prost(uint64, optional, tag = "9")]
     pub latest_wall_ms: Option<u64>,
+    /// Makes the record that of a unique job which was appended at this offset. It then has no batch and no time.
+    #[prost(uint64, optional, tag = "10")]
+    pub job_offset: Option<u64>,
 }
 
 /// The times and the progress of a schedule.

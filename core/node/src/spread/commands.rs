@@ -70,7 +70,7 @@ pub(super) async fn apply(
         Change::Reclaim { of, .. }
             if let Some(route) = link.route(&of.at.stream).await?
                 && link.shard_of(Some(&route), of.at.partition) > 0
-                && let Some(steps) = change.removal_across(route) =>
+                && let Some(steps) = change.reclaim_across(route) =>
         {
             if route.id != of.stream_id {
                 return Err(Problem::from(Refusal::Taken).into());

@@ -10,8 +10,8 @@ use std::{
 use keyspace::{Command, Outcome, QueryAnswer, Txn, TxnOp};
 use node::{CatalogOp, Op, ReplyBody, Request};
 use stream::{
-    Answer, Bounds, Change, ChangeResult, Cleanup, Fetch, FetchResults, JobAction, JobHolder, JobToken,
-    NewRecord, Query, ReclaimStep, Refusal, Stream, TxnStep,
+    Answer, Bounds, Change, ChangeResult, Cleanup, DelayedChange, Due, Fetch, FetchResults, JobAction,
+    JobHolder, JobToken, NewRecord, Query, ReclaimStep, Refusal, Stream, TxnStep,
     compact::Reclaimer,
     consume::{
         Streams,
@@ -139,6 +139,12 @@ impl Shop {
             }
             self.pass_s(3);
         }
+    }
+
+    fn put_unique(&self, partition: u32) -> Result<(), Problem> {
+        let record = NewRecord { due: Due::of(None, Some(0)), ..job(partition) };
+        let change = DelayedChange::Put { name: format!("job/{partition}"), record, replaces: false };
+        self.transact(Vec::new(), vec![TxnStep::Delayed { stream: "s".into(), change }])
     }
 
     fn transact(&self, then: Vec<TxnOp>, steps: Vec<TxnStep>) -> Result<(), Problem> {
@@ -294,6 +300,19 @@ fn a_full_partition_in_any_shard_takes_only_the_appends_of_workers() {
         shop.transact(Vec::new(), vec![append, TxnStep::Ack { group: "g".into(), job: taken }]).unwrap();
     }
     assert!(shop.describe().1.iter().all(|bounds| bounds.end == JOBS + 1));
+}
+
+#[test]
+fn a_partition_in_any_shard_refuses_named_records_while_it_is_full() {
+    let shop =
+        Shop::with_jobs(three(), stream::Contract { retention_bytes: Some(2_000), ..queue(Cleanup::Delete) });
+    shop.reclaim_all();
+    for partition in 0..SHARDS {
+        assert_eq!(shop.put_unique(partition).unwrap_err().code, ErrorCode::QuotaExceeded);
+    }
+    shop.finish_from(0).unwrap();
+    shop.reclaim_all();
+    (0..SHARDS).for_each(|partition| shop.put_unique(partition).unwrap());
 }
 
 #[test]

@@ -119,11 +119,17 @@ pub struct RetainedSegment {
 }
 
 impl Change {
-    /// The transaction that stands for a removal in another shard than shard 0.
-    pub fn removal_across(&self, route: Route) -> Option<Vec<TxnStep>> {
-        let Change::Reclaim { of, step: ReclaimStep::Remove(proof, removal) } = self else { return None };
-        let actions =
-            [PartitionAction::CheckFinished(proof.clone()), PartitionAction::RemoveFinished(removal.clone())];
+    /// The transaction that stands for a compactor's step in another shard than shard 0, if shard 0 has a part in it.
+    pub fn reclaim_across(&self, route: Route) -> Option<Vec<TxnStep>> {
+        use PartitionAction::{CheckFinished, NoteFull, NoteFullCentrally, RemoveFinished};
+        let Change::Reclaim { of, step } = self else { return None };
+        let actions = match step {
+            ReclaimStep::Close => return None,
+            ReclaimStep::NoteFull(is_full) => [NoteFullCentrally(*is_full), NoteFull(*is_full)],
+            ReclaimStep::Remove(proof, removal) => {
+                [CheckFinished(proof.clone()), RemoveFinished(removal.clone())]
+            }
+        };
         Some(actions.map(|action| TxnStep::routed(of.at.clone(), route, action)).into())
     }
 }

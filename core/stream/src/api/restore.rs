@@ -56,6 +56,7 @@ pub enum RestoreStep {
     /// would skip new records at these offsets.
     FinishWithGaps,
     /// Like `Delayed`, without the shard's limit. A reshard to fewer shards can leave more records in a shard.
+    /// Only this step takes the records of unique jobs.
     AllDelayed(#[serde(with = "messages")] Vec<DelayedRecord>),
 }
 

@@ -42,14 +42,19 @@ pub enum PartitionAction {
     Dispatch(Dispatch),
     /// Appends the record of a `Dispatch`, whatever the stream's limits are by now.
     AppendDue(NewRecord),
-    /// An `AppendDue` for the unique job with this name. It has a position in the outcome.
-    AppendUnique(String, NewRecord),
+    /// An `AppendDue` for a unique job, unless the partition has a job of that name at or above `untaken_from`. The
+    /// outcome has the position of either job.
+    AppendUnique { name: String, record: NewRecord, untaken_from: u64 },
     /// An `Append` of a transaction that consumes records. A full queue takes it, since the transaction may drain that queue.
     AppendOfConsumer(NewRecord),
     /// In shard 0: refused with `Taken` unless the jobs that were finished under this proof are still finished.
     CheckFinished(FinishedProof),
     /// Removes the records of such jobs.
     RemoveFinished(Removal),
+    /// A [`ReclaimStep::NoteFull`](super::ReclaimStep::NoteFull) in the partition's shard.
+    NoteFull(bool),
+    /// In shard 0: the same note, by which that shard refuses named records.
+    NoteFullCentrally(bool),
 }
 
 impl TxnStep {
@@ -109,7 +114,7 @@ impl TxnStep {
     pub fn has_position(&self) -> bool {
         self.record().is_some()
             || self.delayed().is_some()
-            || matches!(self.action(), Some(PartitionAction::AppendUnique(..)))
+            || matches!(self.action(), Some(PartitionAction::AppendUnique { .. }))
     }
 
     /// Whether the step belongs in a partition's shard, and so needs a route.
@@ -125,7 +130,9 @@ impl TxnStep {
 
     /// Whether the step uses the state that only shard 0 has: groups, named records and schedules.
     pub(crate) fn is_central(&self) -> bool {
-        use PartitionAction::{CheckConsumed, CheckFinished, ClaimDeadLetter, Dispatch, FinishDying};
+        use PartitionAction::{
+            CheckConsumed, CheckFinished, ClaimDeadLetter, Dispatch, FinishDying, NoteFullCentrally,
+        };
         self.consumes()
             || matches!(self, TxnStep::Delayed { .. })
             || matches!(
@@ -136,6 +143,7 @@ impl TxnStep {
                         | CheckFinished(_)
                         | FinishDying { .. }
                         | Dispatch(_)
+                        | NoteFullCentrally(_)
                 )
             )
     }
@@ -209,14 +217,23 @@ impl TxnPart {
     /// Whether the part only removes, finishes or pauses something, which a full disk allows.
     pub fn only_frees(&self) -> bool {
         use DelayedChange::{Cancel, DeleteSchedule, Expect, Pause};
-        use PartitionAction::{CheckConsumed, CheckFinished, RemoveFinished, Trim};
+        use PartitionAction::{
+            CheckConsumed, CheckFinished, NoteFull, NoteFullCentrally, RemoveFinished, Trim,
+        };
         let frees = |step: &TxnStep| {
             matches!(
                 step.delayed(),
                 Some(Cancel { .. } | DeleteSchedule { .. } | Expect { .. } | Pause { is_paused: true, .. })
             ) || matches!(
                 step.action(),
-                Some(Trim { .. } | CheckConsumed { .. } | CheckFinished(_) | RemoveFinished(_))
+                Some(
+                    Trim { .. }
+                        | CheckConsumed { .. }
+                        | CheckFinished(_)
+                        | RemoveFinished(_)
+                        | NoteFull(_)
+                        | NoteFullCentrally(_)
+                )
             ) || matches!(step, TxnStep::Ack { .. } | TxnStep::Cancel { .. })
         };
         self.steps().next().is_some() && self.steps().all(frees)

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use backup::{
     Kind, RECORDS_MAX, Section, SectionBuilder,
     stream_records::{
-        self as records, AbortedRecord, DIGEST_BYTES, DeliveryCount, GapRecord, GroupRecord, OffsetRecord,
-        OpenTransaction, PartitionRecord, ProducerEpoch, ProducerRecord, QueueRecord, RecentBatch,
-        SegmentBlock, SequenceRecord, StreamCounters, UsedStream,
+        self as records, AbortedRecord, DIGEST_BYTES, DelayedRecord, DeliveryCount, GapRecord, GroupRecord,
+        OffsetRecord, OpenTransaction, PartitionRecord, ProducerEpoch, ProducerRecord, QueueRecord,
+        RecentBatch, SegmentBlock, SequenceRecord, StreamCounters, UsedStream,
     },
 };
 use bytes::Bytes;
@@ -89,6 +89,7 @@ pub fn export<E: From<StoreError>>(
     })?;
     Output::fill(Kind::Aborted, emit, |out| source.each_log(|name, log| source.aborted(name, log, out)))?;
     Output::fill(Kind::Delayed, emit, |out| source.delayed(delayed::key::delayed(0, 0).onwards(0), out))?;
+    Output::fill(Kind::Delayed, emit, |out| source.unique_jobs(out))?;
     Output::fill(Kind::Named, emit, |out| source.delayed(delayed::key::named(0, 0, 0).onwards(0), out))?;
     Output::fill(Kind::Producers, emit, |out| source.producers(out))?;
     Output::fill(Kind::Groups, emit, |out| source.groups(out))?;
@@ -274,6 +275,25 @@ impl Source<'_> {
         self.each(rows, |key, row| match self.name(row.place) {
             Some(stream) => out.push(&backup_record(stream, last_number(key), row)),
             None => Ok(()),
+        })
+    }
+
+    /// Shard 0 also knows jobs of other shards, but a restore may lack their records.
+    fn unique_jobs<E: From<StoreError>>(&self, out: &mut Output<'_, E>) -> Result<(), E> {
+        let first = || delayed::key::unique_job(0, "");
+        let name_from = first().into_bytes().len();
+        self.each(first().onwards(1), |key, job| -> Result<(), E> {
+            let Some(stream) = self.name(job.place) else { return Ok(()) };
+            if !self.rows.has_appended(job)? {
+                return Ok(());
+            }
+            out.push(&DelayedRecord {
+                stream,
+                partition: job.place.1,
+                id: String::from_utf8_lossy(&key[name_from..]).into_owned(),
+                job_offset: Some(job.offset),
+                ..DelayedRecord::default()
+            })
         })
     }
 

@@ -96,7 +96,10 @@ impl Rows<'_> {
         let (place, Some(limit)) = ((stream.id, partition), stream.contract.queue_bytes_max()) else {
             return Ok(());
         };
-        if self.get(&key::full(place))?.is_none() || self.log(place)?.bytes <= limit {
+        // Shard 0 does not know the size of another shard's partition.
+        if self.get(&key::full(place))?.is_none()
+            || self.owns(stream, partition)? && self.log(place)?.bytes <= limit
+        {
             return Ok(());
         }
         Err(Refusal::QueueFull { stream: stream.name.clone(), partition, limit }.into())
@@ -112,8 +115,7 @@ impl Machine<'_> {
                 self.review_in(&mut log, 0);
                 self.save_log(&log);
             }
-            ReclaimStep::NoteFull(true) => self.rows.put(key::full(log.place), &true),
-            ReclaimStep::NoteFull(false) => self.rows.delete(key::full(log.place)),
+            ReclaimStep::NoteFull(is_full) => self.note_full(log.place, is_full),
             ReclaimStep::Remove(proof, removal) => {
                 require(self.rows.shard() == 0, Refusal::OtherShard)?;
                 self.check_finished(&stream, log.place, &proof)?;
@@ -121,6 +123,14 @@ impl Machine<'_> {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn note_full(&mut self, place: Place, is_full: bool) {
+        if is_full {
+            self.rows.put(key::full(place), &true);
+        } else {
+            self.rows.delete(key::full(place));
+        }
     }
 
     /// Refuses a removal that a reset, a new group or a longer retention has overtaken.

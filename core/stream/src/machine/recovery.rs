@@ -188,7 +188,9 @@ impl<'a> Machine<'a> {
         }
         self.renumber_progress(gaps)?;
         self.renumber_jobs()?;
-        self.forget_unique_jobs()?;
+        self.forget_distant_unique_jobs()?;
+        // Only one of two shards may have kept the note of a full queue. The compactor's next pass writes it again.
+        self.purge(key::full((0, 0)).onwards(0))?;
         for (open, _) in self.rows.take(key::open_gap((0, 0)).onwards(1), usize::MAX)? {
             self.rows.delete(open);
         }

@@ -144,7 +144,7 @@ pub mod key {
     pub fn declared() -> Key<bool> {
         Key::new(StreamRow::Shard, &[0], &[])
     }
-    /// Exists while unfinished jobs keep a partition above `retention_bytes`. The compactor derives it.
+    /// Exists while unfinished jobs keep a partition above `retention_bytes`. Shard 0 has a copy.
     pub fn full((stream, partition): Place) -> Key<bool> {
         Key::new(StreamRow::Shard, &[stream, partition.into()], &[])
     }

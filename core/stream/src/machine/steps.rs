@@ -151,8 +151,8 @@ impl Machine<'_> {
             PartitionAction::AppendDue(record) => {
                 self.append_accepted(&stream, record, Some(at.partition))?
             }
-            PartitionAction::AppendUnique(name, record) => {
-                return Ok(vec![self.append_unique(&stream, at.partition, &name, record)?]);
+            PartitionAction::AppendUnique { name, record, untaken_from } => {
+                return Ok(vec![self.append_unique(&stream, at.partition, &name, record, untaken_from)?]);
             }
             PartitionAction::Append(record) | PartitionAction::AppendInBatch(_, record) => {
                 return self.append_to(&stream, &[record], Some(at.partition));
@@ -163,6 +163,9 @@ impl Machine<'_> {
             }
             PartitionAction::CheckFinished(proof) => self.check_finished(&stream, place, &proof)?,
             PartitionAction::RemoveFinished(removal) => self.remove_finished(place, &removal)?,
+            PartitionAction::NoteFull(is_full) | PartitionAction::NoteFullCentrally(is_full) => {
+                self.note_full(place, is_full);
+            }
             PartitionAction::AppendDeadLetter(record) => {
                 self.append_dead_letter(&stream, record, Some(at.partition))?;
             }

@@ -31,7 +31,16 @@ fn step(replica: &Replica, step: RestoreStep) -> Result<ChangeResult, Refusal> {
 }
 
 pub fn send(replica: &Replica, section: &Section) -> Result<(), Refusal> {
-    RestoreStep::of_section(section, 1)?.0.into_iter().try_for_each(|one| step(replica, one).map(drop))
+    let newest = |one| match one {
+        RestoreStep::Delayed(records) if replica.rules.get() >= RuleSet::Sixth => {
+            RestoreStep::AllDelayed(records)
+        }
+        other => other,
+    };
+    RestoreStep::of_section(section, 1)?
+        .0
+        .into_iter()
+        .try_for_each(|one| step(replica, newest(one)).map(drop))
 }
 
 pub fn finish(replica: &Replica) -> Result<(), Refusal> {

@@ -50,6 +50,15 @@ fn a_record_is_unique_after_its_delay_and_after_a_restore() {
 }
 
 #[test]
+fn a_restore_keeps_the_names_of_the_jobs_that_wait() {
+    let replica = queue(&["g"]);
+    assert_eq!(["ann", "bob"].map(|name| put(&replica, name, 0)), [false; 2]);
+    assert_eq!(take(&replica, "g", 1), 1);
+    let copy = restored(&replica);
+    assert_eq!(["ann", "bob"].map(|name| put(&copy, name, 0)), [false, true]);
+}
+
+#[test]
 fn no_put_is_dropped_for_a_record_that_may_have_been_read_or_is_gone() {
     let plain = queue(&[]);
     assert_eq!([(); 2].map(|()| put(&plain, "ann", 0)), [false; 2]);

@@ -3,19 +3,19 @@
 //! Builds with the feature `planted` of a crate have that crate's bugs. In all other builds both macros compile to
 //! nothing, so a bug takes one line beside the code that it breaks: `planted!(let acks = planted::acks(acks));`
 
-/// Declares the bugs, with the list of all of them.
+/// Declares the bugs of the catalogue's parts, with the list of all of them.
 #[cfg(feature = "planted")]
-macro_rules! catalogue {
-    ($($(#[$about:meta])* $name:ident,)*) => {
+macro_rules! declare_bugs {
+    ($({ $($(#[$about:meta])* $name:ident,)* })*) => {
         /// A planted bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Planted {
-            $($(#[$about])* $name,)*
+            $($($(#[$about])* $name,)*)*
         }
 
         impl Planted {
             /// All planted bugs.
-            pub const ALL: &[Planted] = &[$(Planted::$name),*];
+            pub const ALL: &[Planted] = &[$($(Planted::$name,)*)*];
         }
     };
 }
@@ -24,6 +24,8 @@ macro_rules! catalogue {
 pub(crate) mod catalogue;
 #[cfg(feature = "planted")]
 mod selection;
+#[cfg(feature = "planted")]
+mod streams;
 
 /// Statement of a deliberate bug.
 #[macro_export]

@@ -81,6 +81,11 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
             {
                 apply(target, RestoreStep::AllDelayed(records)).await??;
             }
+            // Under the earlier rules, an appended job holds no name.
+            RestoreStep::Delayed(mut records) => {
+                records.retain(|record| record.job_offset.is_none());
+                apply(target, RestoreStep::Delayed(records)).await??;
+            }
             RestoreStep::Producers(mut records) => {
                 transactions::interrupt(target, &mut records).await?;
                 apply(target, RestoreStep::Producers(records)).await??;

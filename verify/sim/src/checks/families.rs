@@ -267,6 +267,8 @@ families! {
         cancelled_records_never_appear | delayed_records_appear_once,
         /// A schedule appends records only for its due times, and at most one for each, unless a clock was wrong by hours.
         schedules_fire_once,
+        /// A put of a unique job appends nothing while a job of its name waits.
+        unique_jobs_wait_once,
         /// After recovery, all replicas return the same bytes for a partition.
         segments_agree,
         /// A read finds a damaged block only if the disk has lost or changed synced bytes.

@@ -9,8 +9,9 @@ use crate::{swarm::eras::KeptState, world::failure::Violation};
 #[derive(Debug, Default)]
 pub(crate) struct Reminder {
     pub is_named: bool,
-    /// Whether it is the second put of a unique job, which no worker takes.
-    pub is_repetition: bool,
+    pub partition: u32,
+    /// For the second put of a unique job, which no worker takes: the number of the first.
+    pub repeats: Option<i64>,
     /// The request that has stored the record, or may have.
     pub put_us: Times,
     /// The cancellations that have found the record, or may have. A put that replaces the record counts too.
@@ -33,6 +34,7 @@ pub(crate) struct ScheduleChecker<'a> {
     pub every_ms: u64,
     pub eras: &'a [KeptState],
     pub may_have_shards: bool,
+    pub may_reshard: bool,
     /// Whether a wall clock was off by so much that its return is a correction, after which due times repeat.
     pub had_far_clock: bool,
 }
@@ -44,17 +46,23 @@ impl ScheduleChecker<'_> {
             let count = appended.reminders.get(number).copied().unwrap_or(0);
             let message =
                 || format!("reminder {number} has {count} records: {reminder:?}; eras: {:?}", self.eras);
+            if let Some(first) = reminder.repeats.filter(|first| appended.reminders.contains_key(first))
+                && count > 0
+                && self.keeps_name(&self.reminders[&first], reminder)
+            {
+                let message = format!("unique job {first} waits, but {}", message());
+                violations.push(Violation::safety("unique_jobs_wait_once", message));
+            }
             if reminder.is_named && self.may_split_dispatch(reminder.put_us.start) {
                 continue;
             }
             if count > 0 && reminder.cancels_us.iter().any(|times_us| self.is_kept(times_us)) {
                 violations.push(Violation::safety("cancelled_records_never_appear", message()));
             }
-            // A failover can lose a job's offset in another shard, and an era frees all names.
-            let is_dropped = reminder.is_repetition && !self.may_have_shards && self.eras.is_empty();
-            let is_promised =
-                !reminder.is_repetition && self.is_kept(&reminder.put_us) && reminder.cancels_us.is_empty();
-            if count > u32::from(!is_dropped) || count == 0 && is_promised {
+            let is_promised = reminder.repeats.is_none()
+                && self.is_kept(&reminder.put_us)
+                && reminder.cancels_us.is_empty();
+            if count > 1 || count == 0 && is_promised {
                 violations.push(Violation::safety("delayed_records_appear_once", message()));
             }
         }
@@ -67,6 +75,12 @@ impl ScheduleChecker<'_> {
             }
         }
         violations
+    }
+
+    /// Whether a unique job must stand for a second put. Shard 0 can lose track of a job in another shard. Only that shard
+    /// knows of the job then, and only until a reshard.
+    fn keeps_name(&self, first: &Reminder, second: &Reminder) -> bool {
+        !self.may_have_shards || first.partition == second.partition && !self.may_reshard
     }
 
     /// Whether a request had a response, and no era may have lost its effect.

@@ -105,6 +105,7 @@ fn bugs_of_schedules_are_caught() {
     are_caught(&[
         (Planted::NewLeaderFiresAgain, "schedules_fire_once"),
         (Planted::CancelAfterDue, "cancelled_records_never_appear"),
+        (Planted::AppendFreesName, "unique_jobs_wait_once"),
     ]);
 }
 

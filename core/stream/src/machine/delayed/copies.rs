@@ -2,7 +2,7 @@
 
 use backup::stream_records::{DelayedRecord, ScheduleRecord};
 
-use super::schema::{DelayedRow, Label, NameRule, key};
+use super::schema::{DelayedRow, Label, NameRule, UniqueJob, key};
 use crate::{
     OwedTimes, Refusal, RuleSet, Schedule, Timing, assigned_partition,
     limits::DELAYED_BYTES_MAX,
@@ -34,6 +34,7 @@ pub(in crate::machine) fn backup_record(stream: String, number: u64, row: Delaye
         schedule,
         is_unique: row.rule == Some(NameRule::Unique),
         latest_wall_ms: if let Some(NameRule::Latest(latest_ms)) = row.rule { Some(latest_ms) } else { None },
+        job_offset: None,
     }
 }
 
@@ -98,6 +99,14 @@ impl Machine<'_> {
         restore.delayed += u64::from(self.rows.get(&key)?.is_none());
         self.rows.put(key, &row);
         Ok(())
+    }
+
+    pub(in crate::machine) fn restore_unique_job(&mut self, record: &DelayedRecord, offset: u64) -> Step {
+        let stream = self.rows.hidden(&record.stream)?.stream;
+        let job = UniqueJob { place: place_of(&stream, record.partition)?, offset };
+        delayed_name(&record.id).map_err(Refusal::inconsistent)?;
+        check(self.rows.has_appended(job)?, "a unique job is outside its partition")?;
+        self.note_unique_job(&stream, &record.id, record.partition, offset)
     }
 
     /// The limits of named records and schedules stop only new ones, so that a restore beside other streams succeeds.

@@ -79,8 +79,9 @@ impl Rows<'_> {
                 }
                 None if rule == Some(NameRule::Unique) => {
                     // The put may have come before shard 0 knew the offset of the last job. That job then stands for it.
-                    let append = (!self.job_waits(stream, &item.id)?)
-                        .then(|| PartitionAction::AppendUnique(item.id.clone(), item.record));
+                    let (name, untaken_from) = (item.id.clone(), self.untaken_from(stream, place)?);
+                    let append = PartitionAction::AppendUnique { name, record: item.record, untaken_from };
+                    let append = (!self.job_waits(stream, &item.id)?).then_some(append);
                     (Dispatch::Record { name: item.id, number }, append)
                 }
                 None => (

@@ -135,6 +135,7 @@ impl Machine<'_> {
 
     /// Removes up to `limit` rows of a deleted stream. Returns whether more may remain.
     pub(super) fn dismantle_delayed(&mut self, stream: u64, limit: usize) -> Step<bool> {
+        self.purge(key::untaken_from((stream, 0)).onwards(2))?;
         let Some(counts) = self.rows.get(&key::counts(stream))? else { return Ok(false) };
         let slots: Vec<Slot> = match &counts.first {
             Some((due_ms, id)) => {

@@ -18,6 +18,8 @@ use crate::{
 
 /// The first number in the key of a [`UniqueJob`]. The lower numbers are those of [`DelayedKind`].
 pub const UNIQUE_JOB: u64 = 2;
+/// The first number in the key of [`key::untaken_from`].
+const UNTAKEN_FROM: u64 = 3;
 
 pub mod key {
     use super::*;
@@ -37,9 +39,13 @@ pub mod key {
     pub fn by_id(kind: DelayedKind, stream: u64, id: &str) -> Key<Slot> {
         Key::new(StreamRow::DelayedId, &[kind as u64, stream], id.as_bytes())
     }
-    /// In shard 0.
+    /// In shard 0, and in the shard of the job's partition.
     pub fn unique_job(stream: u64, name: &str) -> Key<UniqueJob> {
         Key::new(StreamRow::DelayedId, &[UNIQUE_JOB, stream], name.as_bytes())
+    }
+    /// Outside shard 0: the offset from which no job was taken when the partition got its last unique job.
+    pub fn untaken_from((stream, partition): Place) -> Key<u64> {
+        Key::new(StreamRow::DelayedId, &[UNTAKEN_FROM, stream, partition.into()], &[])
     }
     /// Exists while a timer sweeps the unique jobs, and precedes their rows.
     pub fn sweep() -> Key<bool> {

@@ -134,7 +134,10 @@ impl Machine<'_> {
                 }
             }
             RestoreStep::AllDelayed(records) => {
-                records.into_iter().try_for_each(|record| self.restore_delayed(&mut restore, record))?;
+                records.into_iter().try_for_each(|record| match record.job_offset {
+                    Some(offset) => self.restore_unique_job(&record, offset),
+                    None => self.restore_delayed(&mut restore, record),
+                })?;
             }
             RestoreStep::Named(records) => {
                 records.into_iter().try_for_each(|record| self.restore_named(&restore, record))?;

@@ -94,8 +94,9 @@ async fn put(
     due: Due,
 ) -> (i64, StepResult, Option<String>) {
     let (number, sent_us) = (client.unique() as i64, client.now_us());
+    let partition = client.below(PARTITIONS as u64) as u32;
     let record = NewRecord {
-        partition: Some(client.below(PARTITIONS as u64) as u32),
+        partition: Some(partition),
         value: Some(number.to_string().into()),
         due,
         ..NewRecord::default()
@@ -117,7 +118,8 @@ async fn put(
         StepResult::Done(_) => (client.now_us(), name.clone()),
         StepResult::Refused | StepResult::Unknown => (u64::MAX, None),
     };
-    let reminder = Reminder { is_named: name.is_some(), put_us: sent_us..end_us, ..Reminder::default() };
+    let reminder =
+        Reminder { is_named: name.is_some(), partition, put_us: sent_us..end_us, ..Reminder::default() };
     reminders.borrow_mut().insert(number, reminder);
     (number, result, id)
 }
@@ -155,12 +157,13 @@ async fn remind(client: &Customer, reminders: &Reminders, own: u32) -> Option<()
 
 /// Puts a unique job, and again before or after its append. Only a cluster with unique jobs accepts the delays.
 async fn put_twice(client: &Customer, reminders: &Reminders, own: u32) -> Option<()> {
-    let name = Some(format!("{UNIQUE}{own}/{}", client.unique()));
+    let name = format!("{UNIQUE}{own}/{}", client.unique());
     let due = || Due::of(None, Some(client.below(2) * DELAYS_MS.0));
-    put(client, reminders, name.clone(), due()).await.2?;
+    let (first, _, id) = put(client, reminders, Some(name), due()).await;
+    let id = id?;
     client.pause(client.below(DELAYS_MS.1) * MS).await;
-    let (number, ..) = put(client, reminders, name, due()).await;
-    reminders.borrow_mut().get_mut(&number)?.is_repetition = true;
+    let (number, ..) = put(client, reminders, Some(id), due()).await;
+    reminders.borrow_mut().get_mut(&number)?.repeats = Some(first);
     Some(())
 }
 
@@ -214,6 +217,7 @@ async fn operate(client: Customer, reminders: Reminders) {
                 every_ms: SCHEDULE_EVERY_MS_MIN,
                 eras: &client.shop.eras.borrow(),
                 may_have_shards: client.plan.swarm.as_ref().is_some_and(may_have_shards),
+                may_reshard: client.plan.has(Feature::Reshard),
                 had_far_clock: client.shop.had_far_clock.get(),
             };
             return checker
