@@ -14,6 +14,7 @@ mod holder;
 mod locks;
 mod messages;
 mod pace;
+mod sessions;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,7 @@ use types::{Feature, versions};
 pub use holder::{Holder, Settlement};
 pub use locks::{ACCEPT, LOCKS_MAX, Locks, REJECT, RELEASE, RENEW, in_entries};
 pub use messages::*;
+pub use sessions::{CLOSES, OPENS, PartitionId, Session, SessionClock, Sessions};
 
 use crate::{Code, Failure};
 

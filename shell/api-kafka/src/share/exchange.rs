@@ -17,7 +17,7 @@ use stream::{
 use tokio::time::Instant;
 use types::SessionToken;
 
-use super::{PartitionId, acknowledged, named, sessions::ShareSession};
+use super::{PartitionId, ShareSession, acknowledged, named};
 use crate::{Call, keyspace::TIME_LIMIT};
 
 /// The partitions about which the response has something to say.

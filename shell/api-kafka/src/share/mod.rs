@@ -2,7 +2,6 @@
 //! does for its workers, and sends the stored batches that have their records.
 
 mod exchange;
-mod sessions;
 mod sources;
 mod takes;
 
@@ -10,22 +9,17 @@ use std::time::Duration;
 
 use kafka::{
     Code, Failure, Role,
-    codec::Uuid,
     share::{
-        AcknowledgeResult, AcknowledgedPartition, AcquiredPartition, ShareAcknowledgeRequest,
-        ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse, TopicById, check_version,
+        AcknowledgeResult, AcknowledgedPartition, AcquiredPartition, CLOSES, OPENS, PartitionId, Session,
+        SessionClock, Sessions, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
+        ShareFetchResponse, TopicById, check_version,
     },
 };
 use stream::limits::NAME_BYTES_MAX;
 use tokio::time::Instant;
 use types::SessionToken;
 
-pub(super) use sessions::ShareSessions;
-
-use self::{
-    exchange::Exchange,
-    sessions::{CLOSES, OPENS, ShareSession},
-};
+use self::exchange::Exchange;
 use super::{
     Call, Close, Response,
     api::KafkaApi,
@@ -36,8 +30,23 @@ use super::{
 /// Time limit for giving back the jobs of a session that ends. Their leases end anyway.
 const END_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A partition as requests name it.
-type PartitionId = (Uuid, i32);
+pub(super) type ShareSessions = Sessions<Stopwatch>;
+type ShareSession = Session<Stopwatch>;
+
+/// The time since a session has begun.
+pub(super) struct Stopwatch(Instant);
+
+impl Default for Stopwatch {
+    fn default() -> Stopwatch {
+        Stopwatch(Instant::now())
+    }
+}
+
+impl SessionClock for Stopwatch {
+    fn now_ms(&self) -> u64 {
+        self.0.elapsed().as_millis() as u64
+    }
+}
 
 pub(super) async fn fetch(call: &Call, sessions: &mut ShareSessions) -> Result<Response, Close> {
     Ok(try_fetch(call, sessions, call.decode()?).await.unwrap_or_else(|failure| {
