@@ -144,7 +144,7 @@ def skip_waits(keyspace: Keyspace | AsyncKeyspace) -> int:
     for stream in [keyspace.stream(each.name) for each in keyspace.streams()]:
         moved = [each.id for each in list(stream.delayed()) if stream.move_delayed(each.id, delay_s=0).found]
         skipped += len(moved)
-        # The leader appends a named record in a step of its own.
+        # With several shards, a move responds after two seconds even if its named record is not appended yet.
         while moved := [each for each in moved if stream.get_delayed(each)]:
             time.sleep(min(LOOK_EVERY_S, deadline.for_next_request()))
     for group in [keyspace.group(each.name) for each in keyspace.groups() if each.shared]:
