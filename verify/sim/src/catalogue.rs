@@ -188,7 +188,6 @@ pub fn search(bug: Planted) -> Search {
         | Planted::ExpiredTokenAcks
         | Planted::TakeOverlaps
         | Planted::AckOutsideDecision
-        | Planted::AgeIgnoresJobs
         | Planted::RewriteDropsDead
         | Planted::AttemptsInMemory
         | Planted::ReturnRevivesFinished
@@ -201,6 +200,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::NewLeaderFiresAgain | Planted::CancelAfterDue | Planted::AppendFreesName => {
             Outcomes("jobs_schedules")
         }
+        Planted::AgeIgnoresJobs => Outcomes("jobs_weeks"),
         Planted::RestoreDropsDone => Outcomes("jobs_restores"),
         Planted::DecideInLaterTerm
         | Planted::FinishIgnoresIndex

@@ -23,6 +23,8 @@ pub struct Swarm {
     pub exact: bool,
     /// Number of promotions that may follow the first, each after a failback. The faults last longer for each.
     pub further_promotions: u8,
+    /// Number of weeks by which all clocks leap together, while jobs wait under default settings.
+    pub weeks: u8,
 }
 
 impl Swarm {
@@ -90,6 +92,7 @@ impl Swarm {
             0 => String::new(),
             count => format!("further_promotions = {count}\n"),
         };
-        format!("[swarm]\nfeatures = {names:?}\nexact = {}\n{further}", self.exact)
+        let weeks = if self.weeks == 0 { String::new() } else { format!("weeks = {}\n", self.weeks) };
+        format!("[swarm]\nfeatures = {names:?}\nexact = {}\n{further}{weeks}", self.exact)
     }
 }

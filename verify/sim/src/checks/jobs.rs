@@ -81,6 +81,8 @@ pub(crate) struct QueueHistory {
     pub committed: Vec<(Partition, u64, Times)>,
     /// The unfinished offsets that the operator has seen in lists.
     pub listed: Vec<(Partition, u64, Times)>,
+    /// The virtual time and the length of each leap of all clocks, in order.
+    pub leaps_us: Vec<(u64, u64)>,
 }
 
 /// The traces that finished and dead jobs have left, by their numbers.
@@ -134,9 +136,9 @@ fn overtaken(message: String) -> Violation {
     Violation::safety("jobs_get_their_turns", message)
 }
 
-/// The earliest end of a wait. The nodes' clocks count whole milliseconds.
-fn end_us(start_us: u64, wait_ms: u64) -> u64 {
-    start_us + wait_ms.saturating_sub(2) * MS * ELAPSED_PER_MILLE / 1_000
+/// The shortest length of a wait. The nodes' clocks count whole milliseconds.
+fn shortest_us(wait_ms: u64) -> u64 {
+    wait_ms.saturating_sub(2) * MS * ELAPSED_PER_MILLE / 1_000
 }
 
 /// A kind of violation, with its description.
@@ -168,6 +170,17 @@ impl JobChecker<'_> {
             }));
         }
         violations
+    }
+
+    fn leaps_from(&self, start_us: u64) -> impl Iterator<Item = (u64, u64)> {
+        self.history.leaps_us.iter().copied().filter(move |(at_us, _)| *at_us >= start_us)
+    }
+
+    /// The earliest end of a wait, in virtual time.
+    fn end_us(&self, start_us: u64, wait_ms: u64) -> u64 {
+        self.leaps_from(start_us).fold(start_us + shortest_us(wait_ms), |end_us, (at_us, by_us)| {
+            end_us.saturating_sub(by_us).max(at_us.min(end_us))
+        })
     }
 
     /// Whether a request had a response, which all eras have kept true.
@@ -226,7 +239,8 @@ impl JobChecker<'_> {
             }
         }
         for attempt in self.certain_attempts(job) {
-            let (token, lease_end_us) = (attempt.job.token, end_us(attempt.times_us.start, self.lease_ms));
+            let (token, lease_end_us) =
+                (attempt.job.token, self.end_us(attempt.times_us.start, self.lease_ms));
             let may_have_ended = |by_us: u64| {
                 let ends =
                     job.reports.iter().filter(|it| it.may_have_applied() && it.action != JobAction::Renew);
@@ -295,7 +309,9 @@ impl JobChecker<'_> {
                     && !own().any(|it| fails(it) && it.may_have_applied());
                 previous.number - u32::from(is_free)
             });
-            let unseen = attempt.times_us.end.saturating_sub(since_us) / end_us(0, self.lease_ms);
+            let leaps = self.leaps_from(since_us).filter(|(at_us, _)| *at_us <= attempt.times_us.end).count();
+            let unseen =
+                attempt.times_us.end.saturating_sub(since_us) / shortest_us(self.lease_ms) + leaps as u64;
             if self.is_certain(&(since_us..attempt.times_us.end))
                 && u64::from(attempt.number) > u64::from(used) + unseen + 1
             {
@@ -358,13 +374,13 @@ impl JobChecker<'_> {
         let applied = Vec::from_iter(self.certain_reports(job).filter(is_own));
         if applied.iter().all(|report| report.action == JobAction::Renew) {
             let leased_us = applied.iter().map(|it| it.times_us.start).fold(attempt.times_us.start, u64::max);
-            ends.push((end_us(leased_us, self.lease_ms), Some(backoff_ms)));
+            ends.push((self.end_us(leased_us, self.lease_ms), Some(backoff_ms)));
         }
         let runs = self.runs(&attempt.job).chain(self.returns(job));
         let runs = runs.filter(|times_us| times_us.end >= attempt.times_us.start);
         let run_us = runs.map(|times_us| times_us.start).min().unwrap_or(u64::MAX);
         let due_us = |&(ended_us, wait_ms): &(u64, Option<u64>)| {
-            wait_ms.map_or(u64::MAX, |wait_ms| end_us(ended_us, wait_ms)).min(run_us.max(ended_us))
+            wait_ms.map_or(u64::MAX, |wait_ms| self.end_us(ended_us, wait_ms)).min(run_us.max(ended_us))
         };
         ends.iter().map(due_us).min().unwrap_or(u64::MAX)
     }

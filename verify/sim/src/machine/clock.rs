@@ -99,6 +99,12 @@ impl Clock {
         (u128::from(span_us) * u128::from(PPM)).div_ceil(u128::from(self.slowest_ppm)) as u64
     }
 
+    /// Moves both clocks ahead, as if the machine had slept.
+    pub fn leap(&mut self, by_us: u64) {
+        self.mono.said_us += by_us;
+        self.wall.said_us += by_us;
+    }
+
     /// Sets the wall clock to true time plus `to_ms`.
     pub fn set_wall(&mut self, to_ms: i64) {
         self.set_ms = to_ms;

@@ -35,6 +35,8 @@ pub struct SwarmPlan {
     pub features: BTreeSet<Feature>,
     /// Number of promotions that may follow the first.
     pub further_promotions: u8,
+    /// Number of weeks by which all clocks leap.
+    pub weeks: u8,
     salt: u64,
 }
 
@@ -61,7 +63,7 @@ pub(crate) fn with_setting(base: Contract, feature: Feature) -> Contract {
 impl SwarmPlan {
     pub(crate) fn draw(swarm: &Swarm, salt: u64) -> SwarmPlan {
         let features = swarm.draw(&|name| number_of(name, salt));
-        SwarmPlan { features, further_promotions: swarm.further_promotions, salt }
+        SwarmPlan { features, further_promotions: swarm.further_promotions, weeks: swarm.weeks, salt }
     }
 
     /// Returns the generator of one choice or client.

@@ -62,6 +62,7 @@ pub fn shrink(seed: u64, options: &Options, failure: &Failure) -> SmallestFailur
             features: swarm.features,
             exact: true,
             further_promotions: swarm.further_promotions,
+            weeks: swarm.weeks,
         });
         return search.shrunk;
     }

@@ -62,6 +62,8 @@ pub(super) struct ClientContext {
     pub responses: BTreeMap<u64, Result<Reply, Problem>>,
     /// The time at which the client wants its next turn.
     pub wake_us: Option<u64>,
+    /// The time by which all machines' clocks leap after this turn.
+    pub leap_us: u64,
     pub violation: Option<Violation>,
     pub inspection: Option<Inspection>,
 }
@@ -81,6 +83,7 @@ impl ClientContext {
             boots: Vec::new(),
             responses: BTreeMap::new(),
             wake_us: None,
+            leap_us: 0,
             violation: None,
             inspection: None,
         }
@@ -142,6 +145,11 @@ impl Client {
         while self.now_us() < until_us {
             next_turn().await;
         }
+    }
+
+    /// Moves the clocks of all machines ahead after this turn. Virtual time stays, so days cost no events.
+    pub fn leap(&self, by_us: u64) {
+        self.shared.borrow_mut().leap_us += by_us;
     }
 
     /// Whether the workload's other clients have finished, and no node joins or leaves.

@@ -154,7 +154,12 @@ impl World {
             self.procedures.pending.insert(token, PendingCall { call, client, boot: None });
         }
         let (inputs, violation) = (std::mem::take(&mut shared.inputs), shared.violation.take());
+        let leap_us = std::mem::take(&mut shared.leap_us);
         drop(shared);
+        if leap_us > 0 {
+            self.note(format_args!("all clocks leap by {} s", leap_us / SECOND));
+            self.hosts.iter_mut().for_each(|host| host.clock.leap(leap_us));
+        }
         for (node, input) in inputs {
             if self.is_awake(node) {
                 self.input_or_stop(node, input)?;

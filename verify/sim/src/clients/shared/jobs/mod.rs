@@ -3,6 +3,7 @@
 
 mod compactor;
 mod share_session;
+mod weeks;
 mod worker;
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
@@ -49,6 +50,8 @@ struct Queue {
     lease_ms: u64,
     may_have_shards: bool,
     has_earlier_rules: bool,
+    /// Number of weeks that pass during the faults.
+    weeks: u64,
     history: RefCell<QueueHistory>,
 }
 
@@ -65,6 +68,10 @@ impl World {
         if has_share_session {
             let queue = queue.clone();
             self.spawn_feature(Feature::Jobs, WORKERS + 3, move |client| share_session::run(client, queue));
+        }
+        if queue.weeks > 0 {
+            let queue = queue.clone();
+            self.spawn_feature(Feature::Jobs, WORKERS + 4, move |client| weeks::run(client, queue));
         }
         let of_operator = queue.clone();
         self.spawn_feature(Feature::Jobs, WORKERS, move |client| operate(client, of_operator));
@@ -127,6 +134,10 @@ async fn produce(client: Customer, queue: Rc<Queue>) {
             && let Some(effects) = read_effects(&client).await.filter(|_| !client.is_cut())
         {
             return queue.check(&client, Some(&effects));
+        }
+        if queue.weeks > 0 && weeks::is_declared(&client).await {
+            // The remaining jobs wait for days.
+            queue.leap(&client, weeks::WEEK_US);
         }
         client.back_off().await;
     }
@@ -219,6 +230,10 @@ impl Queue {
                     contract.retention_s = Some(1);
                 }
             }
+            if swarm.weeks > 0 {
+                let groups = Vec::from_iter((!is_plain).then(|| GROUP.to_owned()));
+                contract = Contract { partitions: contract.partitions, groups, ..Contract::default() };
+            }
             contracts.insert(name, contract);
         }
         Queue {
@@ -226,6 +241,7 @@ impl Queue {
             lease_ms: dice.pick(&[300, 600, 1_200]),
             may_have_shards: may_have_shards(swarm),
             has_earlier_rules,
+            weeks: swarm.weeks.into(),
             history: RefCell::default(),
         }
     }

@@ -98,7 +98,7 @@ impl<'a> Worker<'a> {
             self.running.push(self.former.swap_remove(client.below(self.former.len() as u64) as usize));
         }
         for job in std::mem::take(&mut self.running) {
-            let (error, delay_ms) = ("the handler has failed".to_owned(), client.below(1_000));
+            let (error, delay_ms) = ("the handler has failed".to_owned(), self.queue.draw_delay_ms(client));
             let action = match client.below(100) {
                 0..8 => {
                     self.running.push(job);
