@@ -448,7 +448,7 @@ step_members() {
 }
 
 step containers waits 15 "the Dockerfile's commands, the Compose file and the files for Kubernetes" \
-    markdown release curl ip mount etcd docker-compose kube-apiserver kubectl
+    markdown release curl ip mount etcd openssl docker-compose kube-apiserver kubectl
 step_containers() {
     process deployment/containers
 }

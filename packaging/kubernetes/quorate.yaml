@@ -10,6 +10,27 @@ metadata:
     pod-security.kubernetes.io/warn: restricted
 
 ---
+# Source: quorate/templates/network.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: "quorate"
+  namespace: "quorate"
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: quorate
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: quorate
+    - ports:
+        - port: 7400
+        - port: 2379
+
+---
 # Source: quorate/templates/nodes.yaml
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -64,7 +85,6 @@ spec:
     app.kubernetes.io/name: quorate
   ports:
     - { name: http, port: 7400, targetPort: http }
-
 ---
 # Source: quorate/templates/nodes.yaml
 apiVersion: apps/v1
@@ -133,6 +153,9 @@ spec:
             - name: POD_ZONE
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            # For `kubectl exec`.
+            - { name: QUORATE_ENDPOINTS, value: "https://localhost:7400" }
+            - { name: QUORATE_TLS_CA, value: /etc/quorate/server-ca.pem }
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: configuration, mountPath: /etc/quorate, readOnly: true }
@@ -146,14 +169,14 @@ spec:
             httpGet:
               path: /healthz
               port: http
-              scheme: HTTP
+              scheme: HTTPS
             timeoutSeconds: 5
           # A restarted pod passes only once it has caught up, so a rolling update may then stop the next pod.
           readinessProbe:
             httpGet:
               path: /servez
               port: http
-              scheme: HTTP
+              scheme: HTTPS
             periodSeconds: 2
             timeoutSeconds: 2
       volumes:

@@ -22,12 +22,11 @@
 {{- end }}
 {{- if not .Values.plainManifest }}
   {{- $_ = required "clusterId is required: put the output of `openssl rand -hex 16` into your values file" .Values.clusterId }}
-{{- else if not .Values.insecure }}
-  {{- fail "plainManifest secures nothing, so it needs insecure=true" }}
+  {{- if not .Values.insecure }}
+    {{- $_ = required "rootPasswordSecret is required: name a Secret with the key `password`" .Values.rootPasswordSecret }}
+  {{- end }}
 {{- end }}
-{{- if not .Values.insecure }}
-  {{- $_ = required "rootPasswordSecret is required: name a Secret with the key `password`" .Values.rootPasswordSecret }}
-{{- else if or .Values.rootPasswordSecret .Values.networkPolicy.clients }}
+{{- if and .Values.insecure (or .Values.rootPasswordSecret .Values.networkPolicy.clients) }}
   {{- fail "rootPasswordSecret and networkPolicy.clients would protect nothing with insecure=true; remove one side" }}
 {{- end }}
 {{- $standby := default dict .Values.standby }}

@@ -24,10 +24,10 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 import harness
 from deployment import control_plane
 from deployment.container_image import PACKAGING, machines_with_image, read_image, volume
-from deployment.kubelet import Kubelet
+from deployment.kubelet import CLIENT, Kubelet
 from harness import programs
 from harness.cluster import wait_until
-from harness.machines import as_user
+from harness.machines import Machines, as_user
 from manual.docs_commands import ROOT, replay
 
 MANIFEST = PACKAGING / "kubernetes/quorate.yaml"
@@ -68,7 +68,12 @@ def manifests(_options: argparse.Namespace, folder: str, _dice: Random) -> str:
             items = json.loads(plane.kubectl(*strictly, str(manifest), "--output", "json"))["items"]
             return {(it["kind"], it["metadata"]["name"]): (it["metadata"].get("labels"), it["spec"]) for it in items}
 
-        assert applied(released) == applied(MANIFEST), "the manifest changes the objects of the released manifest"
+        before, after = applied(released), applied(MANIFEST)
+        for objects in before, after:
+            # TLS has changed the probes and the variables of the pods.
+            del objects["StatefulSet", "quorate"][1]["template"]["spec"]["containers"]
+        del after["NetworkPolicy", "quorate"]
+        assert before == after, "the manifest changes the objects of the released manifest"
         misspelled = Path(folder, "misspelled.yaml")
         misspelled.write_text(MANIFEST.read_text().replace("podManagementPolicy", "podPolicy"))
         assert "podPolicy" in plane.run(*strictly, str(misspelled)).stderr, "the API server accepts an unknown field"
@@ -135,6 +140,46 @@ def compose(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "three nodes start, and keep their data when all their addresses change"
 
 
+def check_other_pod(machines: Machines, secret: Path, address: str) -> None:
+    """A client outside the nodes' pods trusts each name of the cluster, and gets data only with a login."""
+    for file in "server-ca.pem", "root.password":
+        shutil.copy(secret / file, machines.path(CLIENT, "/root"))
+    get = ["quorate", "get", "greeting", "--endpoints=https://quorate-1.quorate.quorate.svc:7400"]
+    trust = {"QUORATE_TLS_CA": "server-ca.pem"}
+    assert machines.output(CLIENT, [*get, "--user=root", "--password-file=root.password"], trust).strip() == "hello"
+    assert "UNAUTHENTICATED" in machines.run(CLIENT, get, trust).stdout
+
+    def ask_etcd(host: str, path: str, body: object, *headers: str) -> Any:
+        machines.path(CLIENT, "/root/body").write_text(json.dumps(body))
+        curl = f"curl -sS --cacert server-ca.pem --resolve {host}:2379:{address} -d @body https://{host}:2379/v3/{path}"
+        return json.loads(machines.output(CLIENT, [*curl.split(), *headers]))
+
+    login, key = {"name": "root", "password": (secret / "root.password").read_text()}, {"key": "Z3JlZXRpbmc="}
+    for host in "quorate-client", "quorate-client.quorate.svc", "quorate-all.quorate.svc.cluster.local":
+        token = ask_etcd(host, "auth/authenticate", login)["token"]
+        assert ask_etcd(host, "kv/range", key, "-H", f"Authorization: {token}")["count"] == "1"
+        assert "kvs" not in ask_etcd(host, "kv/range", key)
+
+
+def certificates(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    secret = Path(folder, "secret")
+    Path(folder, "quorate").symlink_to(os.path.abspath(options.binary))
+
+    def configure() -> dict[str, bytes]:
+        command = [PACKAGING / "configure-cluster", PACKAGING / "kubernetes/settings.toml", "authority", secret, "3"]
+        subprocess.check_output(command, cwd=folder, env={"PATH": f"{folder}:{os.environ['PATH']}"})
+        return {path.name: path.read_bytes() for path in secret.iterdir()}
+
+    first, second = configure(), configure()
+    assert {name for name in first if first[name] != second[name]} == {"server.pem", "server.key"}
+    assert not {"ca.key", "api-ca.key"} & first.keys(), "the pods get an authority's key"
+    own = "openssl req -x509 -newkey ed25519 -noenc -subj /CN=own -keyout server.key -out server.pem"
+    programs.prepare(own.split(), cwd=secret)
+    key = (secret / "server.key").read_bytes()
+    assert configure()["server.key"] == key, "the operator's own certificate is replaced"
+    return "a further run renews only the APIs' certificate, unless another authority has issued it"
+
+
 def kubernetes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     shutil.copytree(PACKAGING, Path(folder, "packaging"))
     with (
@@ -146,11 +191,13 @@ def kubernetes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert len(kubelet.addresses) == 4, f"the page does not scale to four pods: {kubelet.addresses}"
         assert any(len(used) > 1 for used in kubelet.addresses.values()), "no pod has changed its address"
         listing = "quorate --user root --password-file /etc/quorate/root.password node list --json"
-        nodes = json.loads(machines.output("quorate-0", listing.split(), read_image().environment))
+        nodes = json.loads(kubelet.execute(f"kubectl -n quorate exec quorate-0 -- {listing}").stdout)
         found = [(node["node"], node["membership"], node["state"]) for node in nodes["nodes"]]
         assert found == [(node, "voter", "active") for node in range(3)], nodes
+        check_other_pod(machines, Path(folder, "quorate/secret"), kubelet.addresses["quorate-0"][-1])
     return f"{commands} commands print what the page says"
 
 
 if __name__ == "__main__":
-    harness.main_of_parts("containers", __doc__, {"manifests": manifests, "compose": compose, "kubernetes": kubernetes})
+    parts = {"manifests": manifests, "certificates": certificates, "compose": compose, "kubernetes": kubernetes}
+    harness.main_of_parts("containers", __doc__, parts)
