@@ -4,9 +4,10 @@ upgrade_from() {
     process upgrades/upgrade --old "target/releases/quorate-$1"
 }
 
-step upgrade waits 30 "rolling upgrades from each release, and back" release releases
+step upgrade waits 30 "rolling upgrades from each release, and back; the queues of 0.7.0 drain" release releases
 step_upgrade() {
     each upgrade_from "${releases[@]}"
+    process upgrades/upgrade_queues --old "target/releases/quorate-${releases[-1]}"
 }
 
 step old_stores works 20 "the data of each release before 0.7.0 migrates to state format 5, under load and kills" release releases
