@@ -8,6 +8,7 @@ import pytest
 
 from quorate import (
     AsyncClient,
+    ConflictError,
     DelayedCounts,
     InvalidArgumentError,
     Keyspace,
@@ -107,6 +108,17 @@ def test_ensure_creates_a_stream_or_changes_only_the_given_fields(keyspace: Keys
     changed, same = (jobs.ensure({"partitions": 2}) for _ in range(2))
     assert (changed.version, same.version, same.contract["partitions"]) == (2, 2, 2)
     assert same.contract["groups"] == ["senders"]
+
+
+def test_no_program_drops_the_group_of_another_by_mistake(keyspace: Keyspace) -> None:
+    jobs = keyspace.stream("jobs")
+    jobs.ensure({"groups": "senders", "partitions": 2})
+    for group in ("audit", "senders"):
+        ensured = jobs.ensure({"groups": group, "partitions": 1})
+        assert (ensured.version, ensured.contract["groups"]) == (2, ["senders", "audit"])
+    with pytest.raises(ConflictError, match="drop"):
+        jobs.alter({"groups": "billing"})
+    assert jobs.alter({"groups": "audit"}).contract["groups"] == ["audit"]
 
 
 def test_schedules_are_paused_run_and_deleted(stream: Stream) -> None:

@@ -78,7 +78,10 @@ async fn show(args: &NamedGroup, json: bool) -> Result<(), Failure> {
     print_result(json, &counts, output::table(header, rows));
     for JobQueue { stream, removed, .. } in counts.queues.iter().filter(|queue| queue.removed > 0 && !json) {
         let message = format!("retention has removed {} of {stream}", counted(*removed, "unfinished job"));
-        note(&message, Some("keep unfinished jobs with `quorate stream alter --cleanup delete --groups`"));
+        note(
+            &message,
+            Some("keep unfinished jobs with `quorate stream alter STREAM --cleanup delete --groups GROUP`"),
+        );
     }
     check_available(&counts.unavailable)
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use keyspace::{Outcome, Query, QueryAnswer, TxnOutcome};
 use storage::{ReadRows, Row};
 use types::{
-    Applied, Contract, GroupId, Problem,
+    Applied, Contract, ErrorCode, GroupId, Problem,
     contract::{Read, Replication},
     limits::RANGE_ITEMS_MAX,
     topology::ChangeFacts,
@@ -145,14 +145,21 @@ async fn create(
         facts.create(meta, name, contract, arrival.creation).await?
     } else {
         let fixed_replicas = wanted.replicas.filter(|_| wanted.replication == Replication::Leaderless);
-        match meta.apply(records::create(name, &contract, fixed_replicas.is_some(), arrival.creation)).await?
-        {
-            Outcome::Put { create_revision, version, .. } => {
+        let outcome =
+            meta.apply(records::create(name, &contract, fixed_replicas.is_some(), arrival.creation)).await;
+        match outcome {
+            Ok(Outcome::Put { create_revision, version, .. }) => {
                 let group = GroupId::of_keyspace(create_revision);
                 Some(KeyspaceInfo { name: name.to_owned(), group, version, contract, fixed_replicas })
             }
-            Outcome::Conflict { .. } => None,
-            _ => return Err(meta_mismatch()),
+            Ok(Outcome::Conflict { .. }) => None,
+            Ok(_) => return Err(meta_mismatch()),
+            // The workers that would free the disk create their keyspace at each start.
+            Err(problem) if problem.code == ErrorCode::NoSpace => {
+                meta.keyspace(name).await?.ok_or(problem)?;
+                None
+            }
+            Err(problem) => return Err(problem),
         }
     };
     if let Some(keyspace) = created {

@@ -93,7 +93,12 @@ fn drains_queue(change: &Change) -> bool {
         change,
         Change::Declare { .. }
             | Change::Jobs {
-                change: JobChange::Work { .. } | JobChange::Skip { .. } | JobChange::Cancel { .. },
+                change: JobChange::Work { .. }
+                    | JobChange::Skip { .. }
+                    | JobChange::Cancel { .. }
+                    | JobChange::Begin { .. }
+                    | JobChange::Run { .. }
+                    | JobChange::Return { .. },
                 ..
             }
     )

@@ -165,6 +165,10 @@ impl From<Refusal> for Problem {
             Refusal::TransactionState => (Conflict, "abort the transaction, and begin another"),
             Refusal::StaleConnection => (Conflict, "send the request on a new connection"),
             Refusal::GroupBusy => (Conflict, "stop the group's Kafka clients first, or use another group"),
+            Refusal::OtherKind { is_shared: false, .. } => (
+                Conflict,
+                "use another name for the group. If it has read by mistake, delete it: quorate stream delete-group GROUP",
+            ),
             Refusal::OtherKind { .. } => (Conflict, "use another name for the group; a group keeps its kind"),
             Refusal::Undeclared { .. } => (
                 Conflict,

@@ -10,6 +10,8 @@ use crate::{ChangeResult, Contract, Partition, Refusal, RuleSet, Stream, TopicDe
 
 /// Partitions, segments, queues of jobs, and delayed records, of a deleted stream that one timer removes.
 const DISMANTLED_PER_STEP: usize = 256;
+/// Streams along which a change of `dead_letter` searches for a circle. It bounds the time of the entry.
+const LETTER_HOPS_MAX: usize = 256;
 
 impl Rows<'_> {
     pub fn stream(&self, name: &str) -> Step<Stream> {
@@ -23,6 +25,20 @@ impl Rows<'_> {
 
     fn check_not_hidden(&self, name: &str) -> Step {
         require(self.get(&key::hidden(name))?.is_none(), Refusal::Restoring(name.to_owned()))
+    }
+
+    /// Refuses a `dead_letter` whose own letters lead back to the stream, where a rejected job would multiply.
+    fn check_letters_end(&self, name: &str, mut target: Option<String>) -> Step {
+        for _ in 0..LETTER_HOPS_MAX {
+            let Some(other) = target.filter(|other| other != name) else { break };
+            target = self.get(&key::stream(&other))?.and_then(|stream| stream.contract.dead_letter);
+            if target.as_deref() == Some(name) {
+                let message =
+                    format!("dead_letter would form a circle, since the letters of {other:?} go to {name:?}");
+                return Err(Refusal::Invalid(message).into());
+            }
+        }
+        Ok(())
     }
 
     /// `None` if the stream was deleted, or is hidden.
@@ -75,6 +91,9 @@ impl Machine<'_> {
         let shrinks =
             Refusal::Invalid(format!("the stream has {partitions} partitions, and their number only grows"));
         require(contract.partitions >= partitions, shrinks)?;
+        if self.rules >= RuleSet::Sixth && contract.dead_letter != old.contract.dead_letter {
+            self.rows.check_letters_end(name, contract.dead_letter.clone())?;
+        }
         self.rows.settle_spread(&mut contract, Some(&old))?;
         let is_spread = self.rows.is_spread(&old)?;
         if !is_spread || self.rules >= RuleSet::Third {

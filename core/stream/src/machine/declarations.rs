@@ -50,6 +50,15 @@ impl Rows<'_> {
             && self.declaring_stream(group)?.is_some())
     }
 
+    /// Refuses a group that neither is declared, nor has used the stream, nor could be its first group.
+    pub fn check_known(&self, group: &str, stream: &Stream) -> Step {
+        let contract = &stream.contract;
+        if contract.names_group(group) || !contract.has_named_groups() || self.has_offsets(group, stream)? {
+            return Ok(());
+        }
+        Err(undeclared(group, stream).into())
+    }
+
     fn has_offsets(&self, group: &str, stream: &Stream) -> Step<bool> {
         let Some(group) = self.get(&key::group(group))? else { return Ok(false) };
         Ok(self.first(key::progress(group.id, (stream.id, 0)).onwards(2))?.is_some())
@@ -81,9 +90,7 @@ impl Machine<'_> {
             if stream.contract.names_group(group) {
                 continue;
             }
-            if stream.contract.has_named_groups() && !self.rows.has_offsets(group, &stream)? {
-                return Err(undeclared(group, &stream).into());
-            }
+            self.rows.check_known(group, &stream)?;
             types::mark!("group_declared");
             let mut contract = stream.contract.clone();
             contract.groups.push(group.to_owned());

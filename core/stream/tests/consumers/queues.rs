@@ -395,3 +395,40 @@ fn retention_removes_exactly_what_all_groups_have_finished() {
         assert_eq!(offsets(&replica), [0u64; 0], "seed {seed}");
     }
 }
+
+#[test]
+fn dead_letters_form_no_circle() {
+    let replica = with(Contract::default());
+    let letters_to = |name: &str| Contract { dead_letter: Some(name.to_owned()), ..Contract::default() };
+    replica.change(Change::Create { stream: "b".into(), contract: letters_to(&at().stream).into() });
+    replica.change(Change::Create { stream: "c".into(), contract: letters_to("b").into() });
+    let Stream { name, id, version, .. } = describe(&replica).0;
+    for target in ["b", "c"] {
+        let alter = Change::Alter { stream: name.clone(), id, version, contract: letters_to(target).into() };
+        assert!(matches!(refusal(&replica, alter), Refusal::Invalid(text) if text.contains("circle")));
+    }
+}
+
+#[test]
+fn the_group_of_another_stream_cancels_no_job() {
+    let replica = with(naming(&["g"], Contract::default()));
+    let contract = naming(&["other"], Contract::default()).into();
+    replica.change(Change::Create { stream: "other".into(), contract });
+    append(&replica, 1);
+    let change = JobChange::Cancel { at: at(), stream_id: describe(&replica).0.id, offset: 0 };
+    let refused = refusal(&replica, Change::Jobs { group: "other".into(), change });
+    assert!(matches!(refused, Refusal::Undeclared { .. }), "{refused}");
+}
+
+#[test]
+fn a_backup_from_before_the_first_worker_replaces_the_queue() {
+    let replica = with(naming(&["g"], Contract::default()));
+    append(&replica, 2);
+    let sections = replica.export(&BTreeSet::new());
+    assert_eq!(drain(&replica, "g", |_| false), [0, 1]);
+    replica.change(Change::Delete { stream: at().stream, version: None });
+    sections.iter().for_each(|section| send(&replica, section).unwrap());
+    finish(&replica).unwrap();
+    replica.settle();
+    assert_eq!(drain(&replica, "g", |_| false), [0, 1]);
+}

@@ -32,7 +32,7 @@ const CREATE: Parameter = Parameter::query(
     "create",
     || serde_json::json!({"type": "boolean"}),
     "Create the stream with these fields if it does not exist. The request then needs no `Idempotency-Key`, and has no \
-     `If-Match`.",
+     `If-Match`. It drops no group and no partition.",
 );
 const FIRST: Parameter = Parameter::query("first", number, "First partition to show; default: 0.");
 const PARTITIONS: Parameter = OPTIONAL_LIMIT.described("Maximum number of partitions to show; default: all.");
@@ -133,10 +133,21 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let document = call.body(body, DOCUMENT_BYTES_MAX).await?.bytes;
     let shards = call.streams()?.known_shards().await?;
     let contract = fields::parse(if document.is_empty() { &b"{}"[..] } else { &document[..] }, shards)?;
-    match call
-        .try_change(Change::Create { stream: call.name(), contract: Box::new(contract.clone()) }, 0)
-        .await?
-    {
+    let change = Change::Create { stream: call.name(), contract: Box::new(contract.clone()) };
+    let outcome = match call.try_change(change, 0).await {
+        // The workers that would free the disk create their streams at each start.
+        Err(problem) if problem.code() == ErrorCode::NoSpace => {
+            let name = call.name();
+            return match look_up(&call.strong().streams()?, name).await {
+                Ok((stream, _, receipt)) if fields::matches(&contract, &stream.contract, shards) => {
+                    Ok(changed(stream, shards, &receipt))
+                }
+                _ => Err(problem),
+            };
+        }
+        outcome => outcome?,
+    };
+    match outcome {
         (Ok(ChangeResult::Stream(stream)), receipt) => Ok(created(*stream, shards, &receipt)),
         (Ok(_), _) => Err(unexpected().into()),
         (Err(Refusal::Exists(name)), _) => {
@@ -169,6 +180,9 @@ async fn alter(WithQuery(call, mut query): WithQuery, body: Body) -> Result<Resp
     if contract == stream.contract && version == stream.version {
         return Ok(changed(stream, shards, &receipt));
     }
+    if expected.is_none() {
+        fields::check_groups(&stream.contract, &contract)?;
+    }
     let change = Change::Alter { stream: stream.name, id: stream.id, version, contract: Box::new(contract) };
     let (ChangeResult::Stream(stream), receipt) = call.change(change, 0).await? else {
         return Err(unexpected().into());
@@ -187,7 +201,7 @@ async fn ensure(call: Call, body: Body) -> Result<Response, HttpProblem> {
     loop {
         let change = match look_up(&call.streams()?, call.name()).await {
             Ok((stream, _, receipt)) => {
-                let contract = Box::new(fields::patched(&stream.contract, &changes, shards)?);
+                let contract = Box::new(fields::ensured(&stream.contract, &changes, shards)?);
                 if *contract == stream.contract {
                     return Ok(changed(stream, shards, &receipt));
                 }

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use quorate_api::{streams as api, strict::integer};
 use serde_json::{Map, Value, json};
 use stream::{BACKOFF_FIELDS, Contract, HAD_GROUPS, SPREAD};
-use types::Problem;
+use types::{ErrorCode, Problem};
 
 use crate::{HttpProblem, txn};
 
@@ -56,6 +56,34 @@ pub(super) fn patched(
     let mut fields = shown(contract, shards);
     fields.extend(changes.fields().map(|(name, value)| (name.to_owned(), value.clone())));
     parse(Value::Object(fields).to_string().as_bytes(), shards)
+}
+
+/// Like [`patched`], for a program that declares its stream at each start. Other programs and operators may have added
+/// groups and partitions, which stay.
+pub(super) fn ensured(
+    stored: &Contract,
+    changes: &api::Contract,
+    shards: u32,
+) -> Result<Contract, HttpProblem> {
+    let mut contract = patched(stored, changes, shards)?;
+    let added = contract.groups.iter().filter(|group| !stored.names_group(group));
+    contract.groups = stored.groups.iter().chain(added).cloned().collect();
+    contract.partitions = contract.partitions.max(stored.partitions);
+    Ok(contract)
+}
+
+/// Refuses a list of groups that adds a group and drops another. Its sender has probably meant only to add one.
+pub(super) fn check_groups(stored: &Contract, wanted: &Contract) -> Result<(), Problem> {
+    let added = wanted.groups.iter().find(|group| !stored.names_group(group));
+    let dropped = stored.groups.iter().find(|group| !wanted.names_group(group));
+    let Some((added, dropped)) = added.zip(dropped) else { return Ok(()) };
+    Err(Problem::not_applied(
+        ErrorCode::Conflict,
+        format!(
+            "the groups add {added:?} and drop {dropped:?}, whose unfinished jobs retention would then remove"
+        ),
+        "name all groups to add one; to replace a group, drop it in a second change, or send the contract's version",
+    ))
 }
 
 pub(super) fn parse(document: &[u8], shards: u32) -> Result<Contract, HttpProblem> {

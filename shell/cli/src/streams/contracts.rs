@@ -52,7 +52,12 @@ pub async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
         return Err(Failure::usage("no change is given").next("`quorate stream alter --help` shows examples"));
     }
     let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
+    let names_groups = !changes.get("groups").is_null() && !json;
+    let before = if names_groups { remote.read(stream.describe().partial()).await.ok() } else { None };
     let result = remote.change(stream.alter(&changes, args.if_version)).await?;
+    if let Some(before) = before {
+        note_dropped_groups(&before.stream.contract, &result.stream.contract);
+    }
     note_unused_retention(&changes, &result.stream.contract, json);
     let text = format!("altered stream {}, contract version {}", result.stream.name, result.stream.version);
     print_result(json, &result, text);
@@ -116,6 +121,17 @@ pub async fn trim(args: &Trim, json: bool) -> Result<(), Failure> {
     let result = remote.change(stream.trim(partition, args.before)).await?;
     print_result(json, &result, format!("partition {partition} starts at offset {}", result.start));
     Ok(())
+}
+
+fn note_dropped_groups(before: &Contract, after: &Contract) {
+    let groups = |contract: &Contract| contract.get("groups").as_array().cloned().unwrap_or_default();
+    let kept = groups(after);
+    for group in groups(before).iter().filter(|group| !kept.contains(group)) {
+        note(
+            &format!("the stream no longer keeps its unfinished jobs for the group {group}"),
+            Some("if that is a mistake, name the group in --groups again"),
+        );
+    }
 }
 
 /// Warns if the command gives a retention that the resulting contract does not apply.

@@ -115,7 +115,7 @@ async fn appends_take_no_records_and_keep_keyless_records_together(keys: &Keyspa
 async fn a_word_stands_for_a_list(keys: &Keyspace) {
     let stream = keys.stream("mails");
     stream.create(&Contract::new().set("cleanup", "consumed").set("groups", "billing")).await.unwrap();
-    stream.alter(&Contract::new().set("groups", "senders"), None).await.unwrap();
+    stream.alter(&Contract::new().set("groups", "senders"), Some(1)).await.unwrap();
     let contract = stream.describe().await.unwrap().stream.contract;
     assert_eq!(
         [contract.get("cleanup"), contract.get("groups")],

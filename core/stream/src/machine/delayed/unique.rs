@@ -43,7 +43,7 @@ impl Rows<'_> {
             }
             queues.push(self.queue_or_empty(group.id, place)?);
         }
-        Ok(Some(queues).filter(|_| !stream.contract.groups.is_empty()))
+        Ok((!stream.contract.groups.is_empty()).then_some(queues))
     }
 
     /// In shard 0: the offset from which no declared group has taken a partition's jobs.

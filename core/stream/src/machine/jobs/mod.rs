@@ -224,6 +224,9 @@ impl Machine<'_> {
     ) -> Step<bool> {
         self.used_as_shared(group)?;
         let stream = self.rows.stream_with_id(&at.stream, stream_id)?;
+        if self.rules >= RuleSet::Sixth {
+            self.rows.check_known(group, &stream)?;
+        }
         self.in_queue(group, &stream, at.partition, |machine, queue| {
             let is_unfinished = !machine.rows.is_finished(queue, offset)?;
             machine.finish_jobs(queue, offset..offset.saturating_add(1)).map(|()| is_unfinished)

@@ -103,7 +103,8 @@ impl Machine<'_> {
                 // It tells the groups of Kafka's share consumers, which declare nothing.
                 group.summary.generation = group.summary.generation.max(generation.min(GENERATION_MAX));
             }
-        } else {
+        } else if self.rules < RuleSet::Sixth || !kind.is_empty() || !self.is_declared_in(&name, &streams)? {
+            // A declared group has no kind before its first use, and may have got one since the backup.
             group.check_kind(false)?;
         }
         self.configure_group(group.id, settings.into_iter().map(|(name, value)| (name, Some(value))))?;
@@ -120,6 +121,15 @@ impl Machine<'_> {
         }
         self.save_group(&mut group);
         Ok(())
+    }
+
+    fn is_declared_in(&self, group: &str, streams: &[UsedStream]) -> Step<bool> {
+        for used in streams {
+            if self.rows.hidden(&used.stream)?.stream.contract.names_group(group) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(super) fn restore_offset(&mut self, record: OffsetRecord) -> Step {
