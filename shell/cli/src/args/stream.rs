@@ -221,7 +221,7 @@ pub struct Fields {
     #[arg(long, value_name = "WORD,WORD", value_delimiter = ',', value_parser = ["delete", "compact", "consumed"])]
     cleanup: Option<Vec<String>>,
     /// The groups for which retention waits, and whose workers may take jobs [default: the group of the first worker]
-    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',', value_parser = trimmed)]
     groups: Option<Vec<String>>,
     /// With delete: least age of a record at its removal, in seconds [default: 604800]
     #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
@@ -269,6 +269,10 @@ pub struct Fields {
     #[arg(long, value_name = "FIELD", value_parser = ["groups", "retention-s", "retention-bytes", "ack", "attempts-max", "dead-letter", "backoff-ms", "backoff-max-ms", "segment-s"])]
     #[serde(skip)]
     unset: Vec<String>,
+}
+
+fn trimmed(name: &str) -> Result<String, std::convert::Infallible> {
+    Ok(name.trim().to_owned())
 }
 
 impl Fields {

@@ -42,7 +42,9 @@ impl Rows<'_> {
             }
             JobQuery::Settings => JobAnswer::Settings(self.group_settings(group)?),
             JobQuery::Spans { at, state, from } => {
-                self.spans(&self.queue_at(group, at)?, at, *state, *from)?
+                let queue = self.queue_at(group, at)?;
+                self.check_known(group, &self.stream(&at.stream)?)?;
+                self.spans(&queue, at, *state, *from)?
             }
             JobQuery::Status { at, offset } => {
                 let queue = self.queue_at(group, at)?;
