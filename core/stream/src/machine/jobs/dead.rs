@@ -67,7 +67,7 @@ impl Machine<'_> {
 
     /// Ends the dying of a job whose letter the entry appends.
     pub(in crate::machine) fn finish_dying(&mut self, group: &str, job: &JobToken) -> Step {
-        let stream = self.rows.stream_with_queue(group, &job.at)?.ok_or(Refusal::Taken)?;
+        let stream = self.stream_with_queue(group, &job.at)?.ok_or(Refusal::Taken)?;
         self.in_queue(group, &stream, job.at.partition, |machine, queue| {
             let span = machine.rows.span_at(queue, job.offset)?;
             let span = span.filter(|span| span.accepts(job.token) && span.state == JobState::Dying);

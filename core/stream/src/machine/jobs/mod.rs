@@ -67,14 +67,6 @@ impl Rows<'_> {
         if self.awaits_first_use(&group)? { Ok(group) } else { group.check_kind(true).map(|()| group) }
     }
 
-    /// The stream in which a shared group has a queue for this partition, if it has one.
-    fn stream_with_queue(&self, group: &str, at: &Partition) -> Step<Option<Stream>> {
-        let Some(group) = self.get(&key::group(group))? else { return Ok(None) };
-        group.check_kind(true)?;
-        let Some(stream) = self.get(&key::stream(&at.stream))? else { return Ok(None) };
-        Ok(self.get(&key::queue(group.id, (stream.id, at.partition)))?.map(|_| stream))
-    }
-
     fn stream_with_id(&self, name: &str, id: u64) -> Step<Stream> {
         let stream = self.stream(name)?;
         require(stream.id == id, Refusal::Recreated(name.to_owned())).map(|()| stream)
@@ -182,9 +174,21 @@ impl Machine<'_> {
         Ok(result)
     }
 
+    /// The stream in which a shared group has a queue for this partition, if it has one. A group that was declared anew
+    /// has none before its first take, but a worker may still send the results of its predecessor's jobs.
+    fn stream_with_queue(&self, group: &str, at: &Partition) -> Step<Option<Stream>> {
+        let Some(group) = self.rows.get(&key::group(group))? else { return Ok(None) };
+        if self.rules >= RuleSet::Sixth && self.rows.awaits_first_use(&group)? {
+            return Ok(None);
+        }
+        group.check_kind(true)?;
+        let Some(stream) = self.rows.get(&key::stream(&at.stream))? else { return Ok(None) };
+        Ok(self.rows.get(&key::queue(group.id, (stream.id, at.partition)))?.map(|_| stream))
+    }
+
     /// Finishes a job if it is unfinished. Returns whether it did.
     fn finish_job(&mut self, group: &str, job: &JobToken) -> Step<bool> {
-        let Some(stream) = self.rows.stream_with_queue(group, &job.at)? else { return Ok(false) };
+        let Some(stream) = self.stream_with_queue(group, &job.at)? else { return Ok(false) };
         self.in_queue(group, &stream, job.at.partition, |machine, queue| {
             let span = machine.rows.span_at(queue, job.offset)?;
             let span = span.filter(|span| span.accepts(job.token));
@@ -200,7 +204,7 @@ impl Machine<'_> {
     fn run_now(&mut self, group: &str, at: &Partition, offset: u64) -> Step<bool> {
         self.used_as_shared(group)?;
         self.rows.any_partition(at)?;
-        let Some(stream) = self.rows.stream_with_queue(group, at)? else { return Ok(false) };
+        let Some(stream) = self.stream_with_queue(group, at)? else { return Ok(false) };
         self.in_queue(group, &stream, at.partition, |machine, queue| {
             let span = machine.rows.span_at(queue, offset)?;
             let Some(span) = span.filter(|span| matches!(span.state, JobState::Retrying | JobState::Dying))

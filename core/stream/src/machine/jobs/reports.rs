@@ -37,7 +37,7 @@ impl Machine<'_> {
         worked: &mut Worked,
     ) -> Step {
         let at = &reports[0].at;
-        let Some(stream) = self.rows.stream_with_queue(group, at)? else {
+        let Some(stream) = self.stream_with_queue(group, at)? else {
             let offsets = reports.iter().flat_map(|report| report.offsets.clone());
             worked.outcomes.extend(offsets.map(|_| JobOutcome::Fenced));
             return Ok(());
@@ -152,7 +152,7 @@ impl Machine<'_> {
 
     /// Lets a dying job wait for another attempt.
     pub(super) fn reprieve(&mut self, group: &str, JobToken { at, offset, token }: &JobToken) -> Step {
-        let stream = self.rows.stream_with_queue(group, at)?.ok_or(Refusal::Taken)?;
+        let stream = self.stream_with_queue(group, at)?.ok_or(Refusal::Taken)?;
         self.in_queue(group, &stream, at.partition, |machine, queue| {
             let is_same = |span: &JobSpan| span.state == JobState::Dying && span.token == *token;
             let span = machine.rows.span_at(queue, *offset)?.filter(is_same).ok_or(Refusal::Taken)?;
