@@ -1,13 +1,15 @@
 //! A producer and a worker with OpenTelemetry. `verify/process/http_api/workers/traces/traces.py` describes them.
 
-use std::{env, error::Error, time::Duration};
+use std::{collections::HashMap, env, error::Error, time::Duration};
 
 use opentelemetry::{
-    Context, global,
+    global,
+    propagation::TextMapPropagator,
     trace::{FutureExt, SpanId, Status, TraceContextExt, Tracer},
 };
 use opentelemetry_sdk::{
     error::OTelSdkResult,
+    propagation::TraceContextPropagator,
     trace::{SdkTracerProvider, SpanData, SpanExporter},
 };
 use quorate::{
@@ -36,7 +38,18 @@ impl SpanExporter for Printer {
             let links: Vec<String> =
                 span.links.iter().map(|link| link.span_context.span_id().to_string()).collect();
             let has_failed = matches!(span.status, Status::Error { .. });
-            println!("{}", json!([span.name, trace, id, parent, links, has_failed]));
+            println!(
+                "{}",
+                json!([
+                    span.name,
+                    trace,
+                    id,
+                    parent,
+                    links,
+                    has_failed,
+                    span.span_context.trace_state().header()
+                ])
+            );
         }
         Ok(())
     }
@@ -63,7 +76,9 @@ async fn main() -> Result<(), Failure> {
         stream.append(NewRecord::new("automatic key")).idempotency_key(key.as_str()).await
     };
 
-    let checkout = Context::current_with_span(global::tracer("shop").start("checkout"));
+    let variables: HashMap<_, _> = env::vars().map(|(name, value)| (name.to_lowercase(), value)).collect();
+    let caller = TraceContextPropagator::new().extract(&variables);
+    let checkout = caller.with_span(global::tracer("shop").start_with_context("checkout", &caller));
     let producing = async {
         stream.append(NewRecord::new("append")).await?;
         shop.transact([], [txn::append(name, NewRecord::new("transaction"))], []).await?;

@@ -8,6 +8,19 @@ use opentelemetry::trace::{SpanContext, TraceContextExt, TraceFlags, TraceState}
 
 /// The name of the header, in requests and in records.
 pub(crate) const HEADER: &str = "traceparent";
+/// The header of records with the vendors' data, such as the weight of a sample.
+pub(crate) const STATE_HEADER: &str = "tracestate";
+
+/// The `tracestate` of OpenTelemetry's current span.
+#[cfg(feature = "opentelemetry")]
+pub(crate) fn current_state() -> String {
+    opentelemetry::Context::current().span().span_context().trace_state().header()
+}
+
+#[cfg(not(feature = "opentelemetry"))]
+pub(crate) fn current_state() -> String {
+    String::new()
+}
 
 /// A `traceparent`. It is always sent as version 00.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,9 +67,9 @@ impl TraceContext {
 
     /// The span of another process.
     #[cfg(feature = "opentelemetry")]
-    pub(crate) fn span_context(self) -> SpanContext {
+    pub(crate) fn span_context(self, state: TraceState) -> SpanContext {
         let flags = TraceFlags::new(self.flags);
-        SpanContext::new(self.trace.into(), self.span.into(), flags, true, TraceState::default())
+        SpanContext::new(self.trace.into(), self.span.into(), flags, true, state)
     }
 
     /// The parent for one request: a new span in the same trace, unless this span is exported.

@@ -1,37 +1,48 @@
-//! The header `traceparent` of the records that a call appends or delays.
+//! The headers `traceparent` and `tracestate` of the records that a call appends or delays.
 //!
 //! A repeated request must be equal to the first, although its span differs. An automatic idempotency key therefore
-//! ends in the `traceparent` of its records, and a request under the caller's own key gives its records none.
+//! ends in these values, and a request under the caller's own key gives its records none.
 
 use serde_json::{Value, json};
 
 use crate::{
     TraceContext,
     outgoing::{AUTOMATIC_KEY_PREFIX, Outgoing},
-    trace::HEADER,
+    trace::{HEADER, STATE_HEADER, current_state},
     txn::encoded,
 };
 
+/// With this much of a `tracestate`, an automatic key stays within the 255 bytes of an idempotency key.
+const STATE_BYTES_MAX: usize = 160;
+
 impl Outgoing {
-    /// Gives the header to each record that lacks it.
+    /// Gives the headers to each record that has no `traceparent`.
     pub fn trace_records(&mut self) {
         let Some(key) = self.idempotency_key.as_deref().filter(|key| key.starts_with(AUTOMATIC_KEY_PREFIX))
         else {
             return;
         };
-        let earlier = key.split_once('.').map(|(_, parent)| parent.to_owned());
+        let earlier = key.split_once('.').map(|(_, values)| values.to_owned());
         let is_new = earlier.is_none();
-        let current =
-            || TraceContext::of_current_span().filter(|_| self.is_key_automatic).map(|it| it.to_string());
-        let Some(parent) = earlier.or_else(current).filter(|_| appends(&self.path)) else { return };
+        let current = || self.is_key_automatic.then(current_values).flatten();
+        let Some(values) = earlier.or_else(current).filter(|_| appends(&self.path)) else { return };
         let Ok(mut document) = serde_json::from_slice::<Value>(&self.body) else { return };
-        if add_headers(&mut document, &parent) {
+        if add_headers(&mut document, &values) {
             self.body = document.to_string().into();
             if is_new {
-                self.idempotency_key = Some(format!("{key}.{parent}"));
+                self.idempotency_key = Some(format!("{key}.{values}"));
             }
         }
     }
+}
+
+/// The current span as `TRACEPARENT`, or as `TRACEPARENT.TRACESTATE` with the leading entries that fit into a key.
+fn current_values() -> Option<String> {
+    let (parent, mut state) = (TraceContext::of_current_span()?, current_state());
+    while state.len() > STATE_BYTES_MAX || !state.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        state.truncate(state.rfind(',').unwrap_or(0));
+    }
+    Some(if state.is_empty() { parent.to_string() } else { format!("{parent}.{state}") })
 }
 
 fn appends(path: &str) -> bool {
@@ -40,15 +51,16 @@ fn appends(path: &str) -> bool {
     matches!(rest[..], ["txn"] | ["streams", _, "records", "batch"] | ["streams", _, "delayed", _])
 }
 
-/// Returns whether any record has got the header.
-fn add_headers(document: &mut Value, parent: &str) -> bool {
+/// Returns whether any record has got the headers.
+fn add_headers(document: &mut Value, values: &str) -> bool {
     let mut has_added = false;
     let mut add = |record: Option<&mut Value>| {
         let Some(record) = record.and_then(Value::as_object_mut) else { return };
         let Some(headers) = record.entry("headers").or_insert(json!([])).as_array_mut() else { return };
         let in_base64 = json!(encoded(HEADER));
         if !headers.iter().any(|header| header["name"] == HEADER || header["name_base64"] == in_base64) {
-            headers.push(json!({"name_base64": in_base64, "value": parent}));
+            let added = [HEADER, STATE_HEADER].into_iter().zip(values.splitn(2, '.'));
+            headers.extend(added.map(|(name, value)| json!({"name_base64": encoded(name), "value": value})));
             has_added = true;
         }
     };

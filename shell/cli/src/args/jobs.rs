@@ -164,8 +164,9 @@ Examples:
 
 The record's value is the program's standard input. The variables QUORATE_JOB_GROUP, _STREAM,
 _PARTITION, _OFFSET, _ATTEMPT, _TOKEN and _KEY describe the job. QUORATE_JOB_KEY is unset without a
-key, and for a key with a zero byte or more than 64 KiB. As its last step, a program may finish its
-job together with its writes: see `ack` in `quorate txn --help`.
+key, and for a key with a zero byte or more than 64 KiB. TRACEPARENT and TRACESTATE have the record's
+headers of these names. As its last step, a program may finish its job together with its writes: see
+`ack` in `quorate txn --help`.
 
   exit code 0     finishes the job
   exit code 65    makes the job dead

@@ -31,8 +31,8 @@ const DRAIN_MAX: Duration = Duration::from_millis(500);
 pub const END_MAX: Duration = Duration::from_secs(3);
 /// Bytes of standard error in a job's error. With its cause, the error fits into the 512 bytes that a job keeps.
 const TAIL_BYTES_MAX: usize = 400;
-/// Longest key in a variable. Linux starts no program with a variable above 128 KiB.
-const KEY_BYTES_MAX: usize = 64 * 1024;
+/// Longest key or header in a variable. Linux starts no program with a variable above 128 KiB.
+const VARIABLE_BYTES_MAX: usize = 64 * 1024;
 
 pub struct Program {
     status: Status,
@@ -55,10 +55,17 @@ impl Program {
             ("QUORATE_JOB_ATTEMPT", job.attempt().to_string()),
             ("QUORATE_JOB_TOKEN", job.token().to_string()),
         ]);
-        match job.key.as_deref().filter(|key| key.len() <= KEY_BYTES_MAX && !key.contains(&0)) {
-            Some(key) => command.env("QUORATE_JOB_KEY", OsStr::from_bytes(key)),
-            None => command.env_remove("QUORATE_JOB_KEY"),
-        };
+        let given = [
+            ("QUORATE_JOB_KEY", job.key.as_deref()),
+            ("TRACEPARENT", job.header("traceparent")),
+            ("TRACESTATE", job.header("tracestate")),
+        ];
+        for (name, value) in given {
+            match value.filter(|value| value.len() <= VARIABLE_BYTES_MAX && !value.contains(&0)) {
+                Some(value) => command.env(name, OsStr::from_bytes(value)),
+                None => command.env_remove(name),
+            };
+        }
         let (mut child, status) = children.spawn(&mut command)?;
         let (sender, tail) = watch::channel(Vec::new());
         let program = Program { status, group: Some(Pid::from_child(&child)), tail };

@@ -38,18 +38,18 @@ async fn exit_codes_decide(cluster: &Cluster) {
     cluster.run(0, "stream create failed").await;
     let contract = "--attempts-max 5 --dead-letter failed --backoff-ms 1h --backoff-max-ms 2h";
     cluster.run(0, &format!("stream create emails {contract}")).await;
-    for record in ["$(ok) --key ann", "down", "bad", "bad"] {
+    for record in ["$(ok) --key ann --header traceparent=span", "down", "bad", "bad"] {
         cluster.run(0, &format!("stream put emails {record}")).await;
     }
     assert!(cluster.run(1, &work("emails", "-- ./missing")).await.contains("cannot run ./missing"));
     cluster.run(3, &work("none", "-- true")).await;
     let script = r#"value=$(cat)
         case $value in down) printf 'no\033route\n' >&2; exit 3;; bad) exit 65;; esac
-        echo $value $QUORATE_JOB_KEY $QUORATE_JOB_STREAM $QUORATE_JOB_OFFSET $QUORATE_JOB_ATTEMPT > sent"#;
+        echo $value $QUORATE_JOB_KEY $QUORATE_JOB_STREAM $QUORATE_JOB_OFFSET $QUORATE_JOB_ATTEMPT $TRACEPARENT > sent"#;
     cluster.write("send.sh", script);
     let output = cluster.run(0, &work("emails", "--concurrency 2 --until-idle -- sh send.sh")).await;
     assert!(output.contains("no\x1broute\n") && output.ends_with("1 succeeded, 1 failed, 2 rejected\n"));
-    assert_eq!(fs::read_to_string(cluster.path("sent")).unwrap(), "$(ok) ann emails 0 1\n");
+    assert_eq!(fs::read_to_string(cluster.path("sent")).unwrap(), "$(ok) ann emails 0 1 span\n");
 }
 
 async fn operators_mend(cluster: &Cluster) {

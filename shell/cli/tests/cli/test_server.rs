@@ -1,6 +1,44 @@
 //! The Rust client's server for tests, which needs this package's binary.
 
-use quorate::testing::Server;
+use std::{future::ready, time::Duration};
+
+use quorate::{
+    jobs::Job,
+    streams::{Contract, IfWaiting, NewRecord},
+    testing::{Server, Workers},
+    txn,
+};
+
+#[tokio::test]
+async fn a_test_runs_its_workers_and_skips_their_waits() {
+    let server = Server::start_binary(env!("CARGO_BIN_EXE_quorate")).unwrap();
+    let (shop, brief) = (server.keyspace().await.unwrap(), Duration::from_millis(1));
+    for name in ["orders", "mails"] {
+        shop.stream(name).create(&Contract::new().backoff(brief, brief)).await.unwrap();
+    }
+    let worker = |name: &str| shop.group(name).worker([name]);
+    let later = || NewRecord::new("17").delay(Duration::from_secs(3_600));
+    shop.stream("orders").append(later()).await.unwrap();
+    shop.stream("orders").put_delayed("named", later(), IfWaiting::Replace).await.unwrap();
+    let send = |job: Job| ready(if job.attempt() == 1 { Err("no route") } else { Ok(()) });
+    let confirm = |job: Job| async move {
+        job.finish([], [txn::append("mails", NewRecord::new("ok"))]).await.map(drop)
+    };
+    // The first worker gets its jobs from the second.
+    let workers = Workers::new().with(worker("mails"), send).with(worker("orders"), confirm);
+    for (errors, waits) in [(0, 2), (2, 2), (0, 0)] {
+        assert_eq!(workers.run_until_idle().await.unwrap().len(), errors);
+        assert_eq!(server.skip_waits(&shop).await.unwrap(), waits);
+    }
+
+    shop.stream("mails").append(NewRecord::new("unexpected")).await.unwrap();
+    let check = |job: Job| async move {
+        assert_eq!(job.text(), Some("ok"));
+        job.ack().await
+    };
+    let checking = Workers::new().with(worker("mails"), check);
+    assert!(tokio::spawn(async move { checking.run_until_idle().await }).await.unwrap_err().is_panic());
+}
 
 #[tokio::test]
 async fn each_keyspace_is_empty_and_the_node_ends_with_its_handle() {

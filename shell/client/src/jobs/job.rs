@@ -128,6 +128,11 @@ impl Job {
         std::str::from_utf8(self.value.as_ref()?).ok()
     }
 
+    /// The value of the last header with this name.
+    pub fn header(&self, name: &str) -> Option<&[u8]> {
+        self.headers.iter().rfind(|header| header.name == name)?.value.as_deref()
+    }
+
     /// Number of this attempt, from 1.
     pub fn attempt(&self) -> u32 {
         self.0.taken.attempt

@@ -7,6 +7,7 @@
 mod finish;
 mod handlers;
 mod job;
+mod order;
 mod queues;
 mod results;
 mod signals;

@@ -6,14 +6,17 @@ use opentelemetry::{
 };
 
 use super::{Job, handlers::HandlerError};
-use crate::{TraceContext, trace::HEADER};
+use crate::{
+    TraceContext,
+    trace::{HEADER, STATE_HEADER},
+};
 
 /// Runs a handler in a span that is a child of the producer's span and links to it, or else begins a trace.
 pub(super) async fn within(
     job: &Job,
     handling: impl Future<Output = Result<(), HandlerError>>,
 ) -> Result<(), HandlerError> {
-    let producer = producer_of(job).map_or_else(SpanContext::empty_context, TraceContext::span_context);
+    let producer = producer_of(job).unwrap_or_else(SpanContext::empty_context);
     let parent = if producer.is_valid() {
         Context::new().with_remote_span_context(producer.clone())
     } else {
@@ -41,7 +44,8 @@ pub(super) async fn within(
     outcome
 }
 
-fn producer_of(job: &Job) -> Option<TraceContext> {
-    let header = job.headers.iter().rfind(|header| header.name == HEADER)?;
-    std::str::from_utf8(header.value.as_ref()?).ok()?.parse().ok()
+fn producer_of(job: &Job) -> Option<SpanContext> {
+    let text = |name| std::str::from_utf8(job.header(name)?).ok();
+    let state = text(STATE_HEADER).and_then(|state| state.parse().ok()).unwrap_or_default();
+    Some(text(HEADER)?.parse::<TraceContext>().ok()?.span_context(state))
 }

@@ -15,6 +15,7 @@ use super::{
     Job, StopRequests, Worker, WorkerError,
     handlers::Handlers,
     job::{Stage, WorkerLink},
+    order::StreamOrder,
     results::PendingResult,
     take::new_take_id,
 };
@@ -34,8 +35,8 @@ const WAIT_UNTIL_IDLE: Duration = Duration::from_millis(250);
 const EMPTY_TAKES_APART: Duration = Duration::from_millis(100);
 /// Time for which results wait for the next take, while a take that does not wait is in flight.
 const BATCHING_MAX: Duration = Duration::from_millis(100);
-/// Time for the last results after the grace period.
-const LAST_RESULTS_MAX: Duration = Duration::from_secs(5);
+/// Time for the last results after the grace period. By default, a stop then ends within the 30 s of Kubernetes.
+const LAST_RESULTS_MAX: Duration = Duration::from_secs(4);
 /// Limits of the pauses after failed calls, each of which has had its own retries.
 const PAUSES: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(2) };
 
@@ -74,6 +75,7 @@ pub(super) struct WorkLoop {
     worker: Worker,
     /// The worker's group, with the connections of this thread.
     group: Group,
+    order: StreamOrder,
     handlers: Handlers,
     link: WorkerLink,
     calls: mpsc::UnboundedReceiver<PendingResult>,
@@ -127,6 +129,7 @@ impl WorkLoop {
         group.keyspace.client = group.keyspace.client.apart()?;
         Ok(WorkLoop {
             link: WorkerLink { results, on_error: worker.on_error.clone() },
+            order: StreamOrder::new(&worker.streams),
             worker,
             group,
             handlers,
@@ -221,13 +224,17 @@ impl WorkLoop {
         request.repeated = self.open_take.is_some();
         let take = self.open_take.get_or_insert_with(|| OpenTake { id: new_take_id(), first_sent: now });
         (request.take_id, request.max) = (Some(take.id), max);
-        (request.streams, request.member) = (self.worker.streams.clone(), self.worker.member.clone());
+        (request.streams, request.member) = (self.order.for_take(), self.worker.member.clone());
         self.take = Some(Exchange { is_last, ..self.exchange(request, results, now) });
     }
 
     fn next_results(&mut self) -> Vec<PendingResult> {
         let count = self.handlers.results.len().min(JOBS_MAX as usize);
-        self.handlers.results.drain(..count).collect()
+        self.handlers
+            .results
+            .drain(..count)
+            .inspect(|pending| self.order.on_result(&pending.result))
+            .collect()
     }
 
     fn exchange(&self, mut request: WorkRequest, results: Vec<PendingResult>, sent: Instant) -> Exchange {

@@ -67,7 +67,7 @@ pub enum WorkerError {
 
 impl Group {
     /// A worker for the jobs of up to 16 streams. A later stream gives jobs only if the earlier streams have too few.
-    /// Its first request makes a new group shared.
+    /// After a snooze or a release, the job's stream comes last in one take. The first request makes a new group shared.
     pub fn worker<S: AsRef<str>>(&self, streams: impl IntoIterator<Item = S>) -> Worker {
         Worker {
             group: self.clone(),
@@ -134,7 +134,7 @@ impl Worker {
     /// The worker's own thread renews the leases, even while handlers block the runtime.
     ///
     /// After the stop, the worker takes no more jobs, and waits for its handlers for the [grace](Worker::grace)
-    /// period. It then drops them, releases their jobs without counting the attempt, and returns within 5 s. If this
+    /// period. It then drops them, releases their jobs without counting the attempt, and returns within 4 s. If this
     /// future is dropped instead, the worker stops in the background, without a grace period.
     ///
     /// # Errors

@@ -1,7 +1,9 @@
 //! Helpers for the tests of jobs, which need no sleeps.
 
 use std::{
+    any::Any,
     fmt,
+    panic::{AssertUnwindSafe, resume_unwind},
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -9,14 +11,17 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt;
+
+use super::Server;
 use crate::{
-    Error, Keyspace,
+    Client, Error, Keyspace,
     client::lock,
     jobs::{Handler, Job, JobName, JobState, Worker, WorkerError, boxed},
     streams::{DueTime, Group, Stream},
 };
 
-/// Interval at which [`skip_waits`] checks that a record was appended.
+/// Interval at which [`Server::skip_waits`] checks that a record was appended.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The workers of a program, with their handlers.
@@ -25,10 +30,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// use quorate::{jobs::Job, testing};
 ///
 /// # async fn send(job: Job) -> Result<(), quorate::Error> { Ok(()) }
-/// # async fn test(shop: quorate::Keyspace) -> Result<(), quorate::Error> {
+/// # async fn test(server: testing::Server, shop: quorate::Keyspace) -> Result<(), quorate::Error> {
 /// let workers = testing::Workers::new().with(shop.group("senders").worker(["emails"]), send);
 /// assert_eq!(workers.run_until_idle().await?.len(), 1, "the first attempt fails");
-/// testing::skip_waits(&shop).await?;
+/// server.skip_waits(&shop).await?;
 /// assert!(workers.run_until_idle().await?.is_empty());
 /// # Ok(()) }
 /// ```
@@ -53,27 +58,43 @@ impl Workers {
     }
 
     /// Runs each worker until none has a ready job, also if handlers append jobs for each other. Returns the errors of
-    /// the jobs.
+    /// the jobs. A failed job waits for [`Server::skip_waits`], whatever its backoff.
     ///
     /// # Errors
     /// As for [`Worker::run`].
+    ///
+    /// # Panics
+    /// If a handler has panicked, so that its assertions fail the test.
     pub async fn run_until_idle(&self) -> Result<Vec<WorkerError>, Error> {
         let (errors, has_worked) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(true)));
+        let first_panic = Arc::new(Mutex::new(None::<Box<dyn Any + Send>>));
         while has_worked.swap(false, Ordering::Relaxed) {
             for (worker, handler) in &self.0 {
                 let (errors, on_error) = (Arc::clone(&errors), Arc::clone(&worker.on_error));
-                let worker = worker.clone().until_idle().on_error(move |error| {
+                let worker = worker.clone().until_idle().backoff(|_| Duration::MAX).on_error(move |error| {
                     on_error(error);
                     if !matches!(error, WorkerError::Request(_) | WorkerError::Removed(_)) {
                         lock(&errors).push(error.clone());
                     }
                 });
                 let (has_worked, handler) = (Arc::clone(&has_worked), Arc::clone(handler));
+                let kept = Arc::clone(&first_panic);
                 let noting: Handler = Arc::new(move |job| {
                     has_worked.store(true, Ordering::Relaxed);
-                    handler(job)
+                    let (handler, kept) = (Arc::clone(&handler), Arc::clone(&kept));
+                    Box::pin(async move {
+                        let caught = AssertUnwindSafe(async move { handler(job).await }).catch_unwind().await;
+                        caught.unwrap_or_else(|panic| {
+                            lock(&kept).get_or_insert(panic);
+                            resume_unwind(Box::new("see the failure of the test"))
+                        })
+                    })
                 });
                 worker.run_boxed(noting, std::future::pending::<()>()).await?;
+                let panic = lock(&first_panic).take();
+                if let Some(panic) = panic {
+                    resume_unwind(panic);
+                }
             }
         }
         let errors = lock(&errors).clone();
@@ -87,22 +108,29 @@ impl fmt::Debug for Workers {
     }
 }
 
-/// Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
-/// ready. Schedules keep their times: [`Stream::run_schedule`] appends their records.
-///
-/// # Errors
-/// If the node does not respond.
-pub async fn skip_waits(keyspace: &Keyspace) -> Result<usize, Error> {
-    let mut count = 0;
-    for stream in all(|after| keyspace.streams(after).into_future(), |page| (page.items, page.next)).await? {
-        count += skip_delays(&keyspace.stream(&stream.name)).await?;
-    }
-    for group in all(|after| keyspace.groups(after).into_future(), |page| (page.items, page.next)).await? {
-        if group.shared {
-            count += skip_backoffs(&keyspace.group(&group.name)).await?;
+impl Server {
+    /// Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
+    /// ready. Schedules keep their times: [`Stream::run_schedule`] appends their records.
+    ///
+    /// # Errors
+    /// If the node does not respond.
+    pub async fn skip_waits(&self, keyspace: &Keyspace) -> Result<usize, Error> {
+        // The given client could be that of a production cluster.
+        let keyspace = Client::new([self.endpoint()])?.keyspace(keyspace.name());
+        let mut count = 0;
+        for stream in
+            all(|after| keyspace.streams(after).into_future(), |page| (page.items, page.next)).await?
+        {
+            count += skip_delays(&keyspace.stream(&stream.name)).await?;
         }
+        for group in all(|after| keyspace.groups(after).into_future(), |page| (page.items, page.next)).await?
+        {
+            if group.shared {
+                count += skip_backoffs(&keyspace.group(&group.name)).await?;
+            }
+        }
+        Ok(count)
     }
-    Ok(count)
 }
 
 async fn skip_delays(stream: &Stream) -> Result<usize, Error> {

@@ -22,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-pub use jobs::{Workers, skip_waits};
+pub use jobs::Workers;
 use serde_json::Value;
 
 use crate::{Applied, Client, Code, Error, Keyspace};
@@ -71,7 +71,12 @@ impl Server {
     }
 
     fn launch(&mut self, binary: &OsStr, cluster_id: &str) -> io::Result<()> {
-        let process = Command::new(binary)
+        let mut command = Command::new(binary);
+        // The node must not export its spans to the collector of the program's environment.
+        for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"OTEL_")) {
+            command.env_remove(name);
+        }
+        let process = command
             .args(["server", "--cluster-id", cluster_id, "--http", "127.0.0.1:0", "--log", "warn"])
             .args(["--ready-json", "--exit-on-stdin-close", "--data-dir"])
             .arg(self.directory.join("data"))

@@ -1,14 +1,15 @@
-//! Tests `finish`, the errors that cost no attempt, and the helpers for an application's tests.
+//! Tests `finish`, the turns of streams, and the errors that cost no attempt.
 
-use std::{future::ready, time::Duration};
+use std::{future::pending, time::Duration};
 
 use quorate::{
     Client, Error, Keyspace, Settings,
     jobs::{Job, JobState, WorkerError},
-    streams::{Contract, IfWaiting, NewRecord},
-    testing::{Workers, skip_waits},
+    streams::Contract,
+    testing::Workers,
     txn,
 };
+use tokio::sync::mpsc;
 
 use crate::{
     jobs::{HOUR, PATIENCE, listed, queue, worker},
@@ -22,7 +23,7 @@ async fn only_a_fault_of_the_job_costs_an_attempt() {
     let node = start(config(directory.path())).await.unwrap();
     let shop = Client::new([node.url("")]).unwrap().keyspace("default");
     let all = async {
-        a_test_skips_delays_and_backoffs(&shop).await;
+        a_snoozed_job_leaves_the_later_streams_a_turn(&shop).await;
         otherwise_finishes_unless_it_only_reads(&shop).await;
         an_outage_snoozes_the_job(&shop, &node).await;
     };
@@ -30,25 +31,21 @@ async fn only_a_fault_of_the_job_costs_an_attempt() {
     node.stop().await;
 }
 
-async fn a_test_skips_delays_and_backoffs(shop: &Keyspace) {
-    let orders = queue(shop, "orders", Contract::new(), &[]).await;
-    let mails = queue(shop, "mails", Contract::new().backoff(HOUR, HOUR), &[]).await;
-    let later = || NewRecord::new("17").delay(HOUR);
-    shop.stream("orders").append(later()).await.unwrap();
-    shop.stream("orders").put_delayed("named", later(), IfWaiting::Replace).await.unwrap();
-    let send = |job: Job| ready(if job.attempt() == 1 { Err("no route") } else { Ok(()) });
-    let confirm = |job: Job| async move {
-        job.finish([], [txn::append("mails", NewRecord::new("ok"))]).await.map(drop)
+async fn a_snoozed_job_leaves_the_later_streams_a_turn(shop: &Keyspace) {
+    let group = queue(shop, "first", Contract::new(), &["snoozes"]).await;
+    queue(shop, "second", Contract::new(), &["waits"]).await;
+    let (turns, mut seen) = mpsc::unbounded_channel();
+    let handle = move |job: Job| {
+        let turns = turns.clone();
+        async move {
+            match job.stream.as_str() {
+                "first" => job.snooze(Duration::ZERO).await?,
+                _ => turns.send(()).unwrap(),
+            }
+            Ok::<_, Error>(())
+        }
     };
-    // The first worker gets its jobs from the second.
-    let workers = Workers::new().with(worker(&mails), send).with(worker(&orders), confirm);
-
-    assert!(workers.run_until_idle().await.unwrap().is_empty());
-    assert_eq!(skip_waits(shop).await.unwrap(), 2);
-    assert_eq!(workers.run_until_idle().await.unwrap().len(), 2);
-    assert_eq!(skip_waits(shop).await.unwrap(), 2);
-    assert!(workers.run_until_idle().await.unwrap().is_empty());
-    assert_eq!((skip_waits(shop).await.unwrap(), mails.describe().await.unwrap().lag()), (0, 0));
+    group.worker(["first", "second"]).run(handle, seen.recv()).await.unwrap();
 }
 
 async fn otherwise_finishes_unless_it_only_reads(shop: &Keyspace) {
@@ -67,7 +64,7 @@ async fn otherwise_finishes_unless_it_only_reads(shop: &Keyspace) {
     let group = queue(shop, "branches", Contract::new().backoff(HOUR, HOUR), &values).await;
     // A backoff that panics leaves that of the contract.
     let worker = worker(&group).backoff(|_| panic!("on purpose"));
-    assert_eq!(Workers::new().with(worker, handle).run_until_idle().await.unwrap().len(), 2);
+    worker.until_idle().run(handle, pending::<()>()).await.unwrap();
     let unfinished: Vec<_> = listed(&group, JobState::Retrying).await.into_iter().map(|job| job.0).collect();
     assert_eq!(unfinished, ["not awaited", "reads"]);
     assert_eq!(shop.get("otherwise").await.unwrap().text(), Some("1"));
