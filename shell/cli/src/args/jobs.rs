@@ -170,6 +170,7 @@ headers of these names. As its last step, a program may finish its job together 
 
   exit code 0     finishes the job
   exit code 65    makes the job dead
+  exit code 75    runs the job again after 5 s, and uses no attempt: for an outage or a quota
   any other end   fails the attempt, with the end of standard error as the job's error
 
 A job can run more than once. At the time limit, or if the job's lease is lost, the program's

@@ -38,6 +38,10 @@ use crate::{
 
 /// The exit code with which a program rejects its job: `EX_DATAERR` of sysexits.
 const REJECTED: i32 = 65;
+/// The exit code with which a program snoozes its job: `EX_TEMPFAIL` of sysexits.
+const POSTPONED: i32 = 75;
+/// The wait of such a job, as in the clients' workers after an outage.
+const SNOOZE: Duration = Duration::from_secs(5);
 /// A shell reports the end of its child by a signal as this code plus the signal's number.
 const SIGNALLED: i32 = 128;
 
@@ -170,6 +174,11 @@ impl Runner {
             .error(&status.code().map_or_else(|| status.to_string(), |code| format!("exit code {code}")));
         // The rest of a failed program must not run beside the job's next attempt.
         drop(program);
+        if status.code() == Some(POSTPONED) {
+            job.snooze(SNOOZE).await.map_err(|error| error.to_string())?;
+            self.tell_about(&job, "snoozed", &error, &format!("job {job} waits for {SNOOZE:?}: {error}"));
+            return Ok(());
+        }
         if status.code() != Some(REJECTED) {
             // A service manager signals all processes, and the program may be the first to notice.
             let lag = if was_stopped(status) { StopRequests::LAG_MAX } else { Duration::ZERO };

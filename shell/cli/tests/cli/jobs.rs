@@ -23,6 +23,7 @@ async fn programs_work_and_operators_mend() {
     let all = async {
         exit_codes_decide(&cluster).await;
         operators_mend(&cluster).await;
+        a_temporary_failure_uses_no_attempt(&cluster).await;
         programs_are_ended(&cluster).await;
         a_killed_worker_leaves_no_program(&cluster).await;
         the_limit_of_files_is_raised_or_named(&cluster).await;
@@ -77,6 +78,14 @@ async fn operators_mend(cluster: &Cluster) {
     assert_eq!(cluster.run(0, "jobs return senders emails --all").await, "returned 1 job\n");
     assert_eq!(counts().await, json!([2, 0, 0]));
     cluster.run(3, "jobs show nobody").await;
+}
+
+async fn a_temporary_failure_uses_no_attempt(cluster: &Cluster) {
+    cluster.run(0, "stream create later --attempts-max 1").await;
+    cluster.run(0, "stream put later a").await;
+    cluster.write("later.sh", "exit 75");
+    assert!(cluster.run(0, &work("later", "--until-idle -- sh later.sh")).await.contains("waits for 5s"));
+    assert_eq!(cluster.json(0, "jobs list senders later --state retrying").await["jobs"][0]["attempts"], 0);
 }
 
 /// Starts a worker of the stream `slow`, and waits until its program hangs.

@@ -3,9 +3,10 @@
 use std::{future::ready, time::Duration};
 
 use quorate::{
+    Client, Code,
     jobs::Job,
     streams::{Contract, IfWaiting, NewRecord},
-    testing::{Server, Workers},
+    testing::Server,
     txn,
 };
 
@@ -25,18 +26,23 @@ async fn a_test_runs_its_workers_and_skips_their_waits() {
         job.finish([], [txn::append("mails", NewRecord::new("ok"))]).await.map(drop)
     };
     // The first worker gets its jobs from the second.
-    let workers = Workers::new().with(worker("mails"), send).with(worker("orders"), confirm);
+    let workers = server.workers().with(worker("mails"), send).with(worker("orders"), confirm);
     for (errors, waits) in [(0, 2), (2, 2), (0, 0)] {
         assert_eq!(workers.run_until_idle().await.unwrap().len(), errors);
         assert_eq!(server.skip_waits(&shop).await.unwrap(), waits);
     }
+
+    let elsewhere =
+        Client::new(["127.0.0.1:1"]).unwrap().keyspace(shop.name()).group("mails").worker(["mails"]);
+    let refusal = server.workers().with(elsewhere, send).run_until_idle().await.unwrap_err();
+    assert_eq!(refusal.code(), Code::InvalidArgument);
 
     shop.stream("mails").append(NewRecord::new("unexpected")).await.unwrap();
     let check = |job: Job| async move {
         assert_eq!(job.text(), Some("ok"));
         job.ack().await
     };
-    let checking = Workers::new().with(worker("mails"), check);
+    let checking = server.workers().with(worker("mails"), check);
     assert!(tokio::spawn(async move { checking.run_until_idle().await }).await.unwrap_err().is_panic());
 }
 

@@ -17,7 +17,7 @@ pub(crate) type ErrorCallback = Arc<dyn Fn(&WorkerError) + Send + Sync>;
 #[must_use = "nothing is sent before it runs"]
 #[derive(Clone)]
 pub struct Worker {
-    pub(super) group: Group,
+    pub(crate) group: Group,
     pub(super) streams: Vec<String>,
     pub(super) member: String,
     pub(super) concurrency: usize,

@@ -31,29 +31,28 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 ///
 /// # async fn send(job: Job) -> Result<(), quorate::Error> { Ok(()) }
 /// # async fn test(server: testing::Server, shop: quorate::Keyspace) -> Result<(), quorate::Error> {
-/// let workers = testing::Workers::new().with(shop.group("senders").worker(["emails"]), send);
+/// let workers = server.workers().with(shop.group("senders").worker(["emails"]), send);
 /// assert_eq!(workers.run_until_idle().await?.len(), 1, "the first attempt fails");
 /// server.skip_waits(&shop).await?;
 /// assert!(workers.run_until_idle().await?.is_empty());
 /// # Ok(()) }
 /// ```
-#[derive(Clone, Default)]
+#[derive(Clone)]
 #[must_use]
-pub struct Workers(Vec<(Worker, Handler)>);
+pub struct Workers {
+    /// The endpoint of the test's node.
+    endpoint: String,
+    all: Vec<(Worker, Handler)>,
+}
 
 impl Workers {
-    /// No workers.
-    pub fn new() -> Workers {
-        Workers::default()
-    }
-
     /// Adds a worker, with the handler for its [`run`](Worker::run).
     pub fn with<E: fmt::Display, F: Future<Output = Result<(), E>> + Send + 'static>(
         mut self,
         worker: Worker,
         handler: impl Fn(Job) -> F + Send + Sync + 'static,
     ) -> Workers {
-        self.0.push((worker, boxed(handler)));
+        self.all.push((worker, boxed(handler)));
         self
     }
 
@@ -61,15 +60,20 @@ impl Workers {
     /// the jobs. A failed job waits for [`Server::skip_waits`], whatever its backoff.
     ///
     /// # Errors
-    /// As for [`Worker::run`].
+    /// As for [`Worker::run`], and if a worker's client has another endpoint than the test's node.
     ///
     /// # Panics
     /// If a handler has panicked, so that its assertions fail the test.
     pub async fn run_until_idle(&self) -> Result<Vec<WorkerError>, Error> {
+        if let Some(other) = self.other_endpoint() {
+            let detail =
+                format!("a worker of the test would take the jobs of {other}, which is not the test's node");
+            return Err(Error::invalid(detail, "give the program a keyspace from `server.keyspace()`"));
+        }
         let (errors, has_worked) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(true)));
         let first_panic = Arc::new(Mutex::new(None::<Box<dyn Any + Send>>));
         while has_worked.swap(false, Ordering::Relaxed) {
-            for (worker, handler) in &self.0 {
+            for (worker, handler) in &self.all {
                 let (errors, on_error) = (Arc::clone(&errors), Arc::clone(&worker.on_error));
                 let worker = worker.clone().until_idle().backoff(|_| Duration::MAX).on_error(move |error| {
                     on_error(error);
@@ -100,15 +104,26 @@ impl Workers {
         let errors = lock(&errors).clone();
         Ok(errors)
     }
+
+    /// It could be that of a production cluster.
+    fn other_endpoint(&self) -> Option<String> {
+        let endpoints = self.all.iter().flat_map(|(worker, _)| worker.group.keyspace.client.endpoints());
+        endpoints.map(ToString::to_string).find(|endpoint| *endpoint != self.endpoint)
+    }
 }
 
 impl fmt::Debug for Workers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|(worker, _)| worker)).finish()
+        f.debug_list().entries(self.all.iter().map(|(worker, _)| worker)).finish()
     }
 }
 
 impl Server {
+    /// An empty list of workers for this node.
+    pub fn workers(&self) -> Workers {
+        Workers { endpoint: self.endpoint().to_owned(), all: Vec::new() }
+    }
+
     /// Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
     /// ready. Schedules keep their times: [`Stream::run_schedule`] appends their records.
     ///

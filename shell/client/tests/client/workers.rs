@@ -6,7 +6,6 @@ use quorate::{
     Client, Error, Keyspace, Settings,
     jobs::{Job, JobState, WorkerError},
     streams::Contract,
-    testing::Workers,
     txn,
 };
 use tokio::sync::mpsc;
@@ -84,7 +83,10 @@ async fn an_outage_snoozes_the_job(shop: &Keyspace, node: &Running) {
         let read = prices.get("price");
         async move { read.await.map(drop).map_err(Wrapped) }
     };
-    let errors = Workers::new().with(worker(&group), handle).run_until_idle().await.unwrap();
-    assert!(matches!(errors[..], [WorkerError::Postponed { .. }]), "{errors:?}");
+    let (errors, mut reported) = mpsc::unbounded_channel();
+    let worker = worker(&group).on_error(move |error| errors.send(error.clone()).unwrap());
+    worker.until_idle().run(handle, pending::<()>()).await.unwrap();
+    let error = reported.try_recv().unwrap();
+    assert!(matches!(error, WorkerError::Postponed { .. }), "{error}");
     assert_eq!(listed(&group, JobState::Retrying).await, [("a".to_owned(), 0, String::new())]);
 }
