@@ -116,6 +116,9 @@ def test_no_program_drops_the_group_of_another_by_mistake(keyspace: Keyspace) ->
     for group in ("audit", "senders"):
         ensured = jobs.ensure({"groups": group, "partitions": 1})
         assert (ensured.version, ensured.contract["groups"]) == (2, ["senders", "audit"])
+    jobs.append("a job that a renamed group would repeat")
+    with pytest.raises(ConflictError, match="further group"):
+        jobs.ensure({"groups": "billing"})
     with pytest.raises(ConflictError, match="drop"):
         jobs.alter({"groups": "billing"})
     assert jobs.alter({"groups": "audit"}).contract["groups"] == ["audit"]

@@ -94,6 +94,7 @@ impl Machine<'_> {
         if self.rules >= RuleSet::Sixth && contract.dead_letter != old.contract.dead_letter {
             self.rows.check_letters_end(name, contract.dead_letter.clone())?;
         }
+        self.check_keeps_jobs(&old.contract, &contract)?;
         self.rows.settle_spread(&mut contract, Some(&old))?;
         let is_spread = self.rows.is_spread(&old)?;
         if !is_spread || self.rules >= RuleSet::Third {

@@ -5,15 +5,15 @@
 use super::{
     Machine, Step, require,
     rows::Rows,
-    schema::{Group, Timer, key},
+    schema::{Group, Progress, Timer, key},
 };
-use crate::{Contract, HAD_GROUPS, Refusal, RuleSet, Stream};
+use crate::{Cleanup, Contract, Delivery, HAD_GROUPS, Refusal, RuleSet, Stream};
 
 /// Streams whose groups one timer declares.
 const DECLARED_PER_STEP: usize = 32;
 
 impl Contract {
-    fn has_named_groups(&self) -> bool {
+    pub(super) fn has_named_groups(&self) -> bool {
         !self.groups.is_empty() || self.hints.contains_key(HAD_GROUPS)
     }
 
@@ -42,11 +42,14 @@ impl Rows<'_> {
         Ok(None)
     }
 
-    /// Whether a declared group has no kind yet, because nobody has used it. Its records count as waiting jobs.
+    /// Whether a declared group has no kind yet, because nobody has used it. Its records count as waiting jobs. An ordered
+    /// read that has committed nothing, and has ended, is no use.
     pub fn awaits_first_use(&self, group: &Group) -> Step<bool> {
+        let is_used =
+            |own: &Progress| own.committed.is_some() || own.lease.is_some() || !own.staged.is_empty();
         Ok(!group.summary.is_shared()
             && group.summary.kind.is_empty()
-            && self.first(key::progress(group.id, (0, 0)).onwards(1))?.is_none()
+            && self.find(key::progress(group.id, (0, 0)).onwards(1), is_used)?.is_none()
             && self.declaring_stream(group)?.is_some())
     }
 
@@ -80,6 +83,25 @@ impl Machine<'_> {
             && group.summary.is_shared()
             && stream.contract.names_group(&group.name);
         require(!is_kept, Refusal::Declared { group: group.name.clone(), stream: stream.name.clone() })
+    }
+
+    /// Refuses a change to a setting under which the workers of a declared group would get no jobs, or lose jobs.
+    pub(super) fn check_keeps_jobs(&self, old: &Contract, new: &Contract) -> Step {
+        let begins = |has: fn(&Contract) -> bool| self.rules >= RuleSet::Sixth && has(new) && !has(old);
+        let harm = if begins(|it| it.delivery == Delivery::AtMostOnce) {
+            "delivery = at_most_once would stop the workers"
+        } else if begins(|it| it.cleanup.contains(&Cleanup::Compact)) {
+            "cleanup = compact would remove unfinished jobs"
+        } else {
+            return Ok(());
+        };
+        for name in &new.groups {
+            if self.rows.get(&key::group(name))?.is_some_and(|group| group.summary.is_shared()) {
+                let message = format!("{harm} of the shared group {name:?}; first remove it from groups");
+                return Err(Refusal::Invalid(message).into());
+            }
+        }
+        Ok(())
     }
 
     /// Names a group in all of these streams, or in none. A new group would repeat the jobs of a stream's other groups,

@@ -432,3 +432,39 @@ fn a_backup_from_before_the_first_worker_replaces_the_queue() {
     replica.settle();
     assert_eq!(drain(&replica, "g", |_| false), [0, 1]);
 }
+
+#[test]
+fn a_read_without_a_commit_leaves_a_declared_group_to_its_workers() {
+    let replica = with(naming(&["g"], Contract::default()));
+    append(&replica, 2);
+    let purpose = Purpose::Deliver { member: "reader".into(), lease_ms: 1_000 };
+    let token = describe(&replica).0.id;
+    replica.change(Change::Claim { group: "g".into(), at: at(), token, until: 2, purpose });
+    assert!(matches!(work(&replica, &request("g", 9)), Err(Refusal::OtherKind { .. })));
+    replica.pass(10_000);
+    assert_eq!(drain(&replica, "g", |_| false), [0, 1]);
+}
+
+#[test]
+fn a_worker_declares_the_idle_group_of_an_earlier_share_consumer() {
+    let replica = with(Contract::default());
+    work(&replica, &Work { holder: JobHolder::of_kafka("m".into()), ..request("g", 1) }).unwrap();
+    let summary = GroupSummary { generation: 1, ..GroupSummary::shared() };
+    replica.change(Change::StoreGroup { group: "g".into(), summary, membership: Default::default() });
+    assert!(work(&replica, &request("g", 1)).unwrap().is_empty());
+    assert_eq!(describe(&replica).0.contract.groups, ["g"]);
+}
+
+#[test]
+fn a_queue_with_workers_takes_no_setting_that_loses_its_jobs() {
+    let replica = with(naming(&["g"], Contract::default()));
+    drain(&replica, "g", |_| false);
+    let Stream { name, id, version, contract } = describe(&replica).0;
+    for contract in [
+        Contract { delivery: Delivery::AtMostOnce, ..contract.clone() },
+        Contract { cleanup: vec![Cleanup::Compact], ..contract },
+    ] {
+        let alter = Change::Alter { stream: name.clone(), id, version, contract: contract.into() };
+        assert!(matches!(refusal(&replica, alter), Refusal::Invalid(text) if text.contains("shared group")));
+    }
+}

@@ -200,8 +200,11 @@ async fn ensure(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let shards = call.streams()?.known_shards().await?;
     loop {
         let change = match look_up(&call.streams()?, call.name()).await {
-            Ok((stream, _, receipt)) => {
+            Ok((stream, partitions, receipt)) => {
                 let contract = Box::new(fields::ensured(&stream.contract, &changes, shards)?);
+                if partitions.iter().any(|bounds| bounds.start < bounds.end) {
+                    fields::check_no_further_group(&stream.contract, &contract)?;
+                }
                 if *contract == stream.contract {
                     return Ok(changed(stream, shards, &receipt));
                 }

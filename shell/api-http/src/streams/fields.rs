@@ -72,6 +72,23 @@ pub(super) fn ensured(
     Ok(contract)
 }
 
+/// Refuses a program's further group in a stream with records. A renamed or misspelled group would repeat their jobs.
+pub(super) fn check_no_further_group(stored: &Contract, wanted: &Contract) -> Result<(), Problem> {
+    let added = wanted.groups.iter().find(|group| !stored.names_group(group));
+    let Some(added) = added.filter(|_| !stored.groups.is_empty()) else { return Ok(()) };
+    Err(Problem::not_applied(
+        ErrorCode::Conflict,
+        format!(
+            "the further group {added:?} would get every stored job, also those that {:?} have finished",
+            stored.groups
+        ),
+        format!(
+            "correct the name, or add the group once: quorate stream alter STREAM --groups {}",
+            wanted.groups.join(",")
+        ),
+    ))
+}
+
 /// Refuses a list of groups that adds a group and drops another. Its sender has probably meant only to add one.
 pub(super) fn check_groups(stored: &Contract, wanted: &Contract) -> Result<(), Problem> {
     let added = wanted.groups.iter().find(|group| !stored.names_group(group));

@@ -71,6 +71,7 @@ pub async fn show(args: &NamedStream, json: bool) -> Result<(), Failure> {
     for (field, value) in state.stream.contract.fields() {
         let shown = match (field, value) {
             ("ack", Value::Null) => "the keyspace's, at least quorum".to_owned(),
+            ("attempts_max", Value::Null) => "100 for jobs, none for ordered groups".to_owned(),
             ("segment_s", Value::Null) => "automatic".to_owned(),
             _ => setting(value),
         };

@@ -102,8 +102,12 @@ impl<'a> Walk<'a, '_> {
                 self.name(Action::Delete, Kind::Groups, group);
             }
             Change::Jobs { group, change } => self.change_jobs(group, change),
+            // A declared group holds back the retention, and refuses other groups. A mere reader must not cause that.
             Change::Declare { group, streams } => {
-                streams.iter().for_each(|stream| self.consume(group, stream))
+                for stream in streams {
+                    self.consume(group, stream);
+                    self.produce(stream);
+                }
             }
             Change::StoreGroup { group, .. } => self.name(Action::Read, Kind::Groups, group),
             Change::Claim { group, at, .. } | Change::Settle { group, at, .. } => {

@@ -25,7 +25,11 @@ impl Rows<'_> {
             }
             JobQuery::Queues { sources } => {
                 let group = self.get(&key::group(group))?;
-                group.iter().try_for_each(|group| self.check_shareable(group))?;
+                group.iter().try_for_each(|group| self.check_has_jobs(group))?;
+                // A share consumer's take declares nothing, so after the last consumer a worker's take still has an effect.
+                let was_of_kafka =
+                    group.as_ref().is_some_and(|it| it.summary.generation > 0 && it.summary.members == 0)
+                        && self.get(&key::declared())?.is_some();
                 let (group, now_ms, mut all) =
                     (group.map_or(0, |group| group.id), self.clock_ms()?, Vec::new());
                 for source in sources {
@@ -33,7 +37,9 @@ impl Rows<'_> {
                     for partition in 0..stream.contract.partitions {
                         if let Some(bounds) = self.source_bounds(source, &stream, partition)? {
                             let queue = self.queue_or_empty(group, (stream.id, partition))?;
-                            states.push(self.queue_state(&queue, bounds, now_ms)?);
+                            let mut state = self.queue_state(&queue, bounds, now_ms)?;
+                            state.ready += u64::from(was_of_kafka && !stream.contract.has_named_groups());
+                            states.push(state);
                         }
                     }
                     all.push(states);

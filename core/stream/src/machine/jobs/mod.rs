@@ -61,6 +61,11 @@ impl Rows<'_> {
         if is_unused { Ok(()) } else { group.check_kind(true) }
     }
 
+    /// Like [`Rows::check_shareable`], for a query.
+    fn check_has_jobs(&self, group: &Group) -> Step {
+        if self.awaits_first_use(group)? { Ok(()) } else { self.check_shareable(group) }
+    }
+
     /// A group that has jobs: it is shared, or it is declared and awaits its first use.
     fn shared_group(&self, name: &str) -> Step<Group> {
         let group = self.group(name)?;
@@ -134,6 +139,14 @@ impl Machine<'_> {
 
     pub(super) fn make_shared(&mut self, group: &mut Group) -> Step {
         if !group.summary.is_shared() {
+            if self.rules >= RuleSet::Sixth && self.rows.awaits_first_use(group)? {
+                for (_, mut progress) in
+                    self.rows.take(key::progress(group.id, (0, 0)).onwards(1), usize::MAX)?
+                {
+                    self.void_claim(&mut progress);
+                    self.save_progress(progress);
+                }
+            }
             self.rows.check_shareable(group)?;
             group.summary = GroupSummary::shared();
             self.save_group(group);

@@ -153,6 +153,14 @@ impl Machine<'_> {
         )?;
         let lacks_jobs =
             "the offset of a shared group lacks its jobs; use the command line of release 0.7.0 or later";
+        if self.rules >= RuleSet::Sixth
+            && group.summary.is_shared()
+            && record.queue.is_none()
+            && next.is_none()
+        {
+            // The backup has only a read without a commit, from before the group's first worker.
+            return Ok(());
+        }
         check(group.summary.is_shared() == record.queue.is_some(), lacks_jobs)?;
         let taken = record.queue.as_ref().map_or(0, |queue| queue.next);
         check(
