@@ -10,7 +10,7 @@ pub enum SpaceLevel {
     Nothing,
     /// Entries that free space.
     Freeing,
-    /// All entries that a leader sends. Clients' puts are refused.
+    /// All entries that a leader sends. Clients' puts are refused, except in the transactions of consumers.
     Following,
     /// All.
     #[default]

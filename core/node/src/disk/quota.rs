@@ -25,8 +25,8 @@ pub struct DiskQuota {
 
 impl DiskQuota {
     /// The ways to get below the quota.
-    pub const NEXT_STEP: &str =
-        "trim streams or delete keys, or raise the quota with quorate keyspace alter --disk-quota-bytes";
+    pub const NEXT_STEP: &str = "delete keys, trim streams or shorten their retention, which also keeps finished jobs, or raise the quota with \
+         quorate keyspace alter --disk-quota-bytes";
 
     /// `None` if the contract has no disk quota.
     pub(crate) fn of(store: &Store, contract: &Contract, group: GroupId) -> Option<DiskQuota> {

@@ -89,19 +89,38 @@ fn frees(group: GroupId, command: &Command) -> bool {
 
 /// Whether a change belongs to the work of finishing jobs. Their records go afterwards.
 fn drains_queue(change: &Change) -> bool {
-    matches!(
-        change,
-        Change::Declare { .. }
-            | Change::Jobs {
-                change: JobChange::Work { .. }
-                    | JobChange::Skip { .. }
-                    | JobChange::Cancel { .. }
-                    | JobChange::Begin { .. }
-                    | JobChange::Run { .. }
-                    | JobChange::Return { .. },
+    match change {
+        Change::Declare { .. } => true,
+        // Kafka's share consumers join their group before they take jobs.
+        Change::StoreGroup { summary, .. } => summary.is_shared(),
+        Change::Jobs { change, .. } => matches!(
+            change,
+            JobChange::Work { .. }
+                | JobChange::Skip { .. }
+                | JobChange::Cancel { .. }
+                | JobChange::Begin { .. }
+                | JobChange::Run { .. }
+                | JobChange::Return { .. }
+        ),
+        _ => false,
+    }
+}
+
+/// Whether a command needs space so that more can be freed later: it is a consumer's, or it copies the records that a
+/// segment keeps. It may never repay that space, so it continues after puts have stopped, but leaves the reserve whole.
+fn frees_later(command: &Command) -> bool {
+    consumes(command)
+        || matches!(
+            command,
+            Command::Stream(stream::Command {
+                change: Change::Rewrite { .. }
+                    | Change::StoreGroup { .. }
+                    | Change::Commit { .. }
+                    | Change::Claim { .. }
+                    | Change::Settle { .. },
                 ..
-            }
-    )
+            })
+        )
 }
 
 /// Whether a command stores a client's values or records. The disk quota stops only these commands, so that consumers,
@@ -184,12 +203,12 @@ impl EngineContext<'_> {
     }
 
     /// Returns the error for a change that has no room on this node, or on so many peers that it could not be
-    /// committed.
+    /// committed. `is_of_consumer`: the command is a part of a transaction that consumes records in another shard.
     pub(crate) fn refuse_for_space(
         &self,
         group: GroupId,
         members: &Members,
-        command: &Command,
+        (command, is_of_consumer): (&Command, bool),
     ) -> Option<Problem> {
         types::planted!(if self.has_bug(types::Planted::DeletesNeedRoom)
             && self.room() < SpaceLevel::Everything
@@ -200,10 +219,16 @@ impl EngineContext<'_> {
             let has_room = self.room() >= SpaceLevel::Freeing && self.has_room_to_take(command);
             return (!has_room).then(|| problems::no_space_left(self.config.node));
         }
-        if self.room() < SpaceLevel::Everything {
+        let needed = if is_of_consumer || frees_later(command) {
+            SpaceLevel::Following
+        } else {
+            SpaceLevel::Everything
+        };
+        if self.room() < needed {
             return Some(problems::no_space(&[self.config.node]));
         }
-        self.refuse_append(command.inner()).or_else(|| self.refuse_for_majority(members))
+        self.refuse_append((command.inner(), is_of_consumer))
+            .or_else(|| self.refuse_for_majority(members, needed))
     }
 
     /// Failed jobs add rows, so takes leave half of the reserve to the commands that only free space.
@@ -238,8 +263,7 @@ impl EngineContext<'_> {
         Ok(is_too_large.then(|| problems::no_space_for_history(self.config.node)))
     }
 
-    /// Returns the error for new data in a shard that has reached its disk quota. `is_of_consumer`: the command is a part
-    /// of a transaction that consumes records in another shard.
+    /// Returns the error for new data in a shard that has reached its disk quota.
     pub(crate) fn refuse_for_quota(
         &self,
         keyspace: &str,
@@ -260,18 +284,18 @@ impl EngineContext<'_> {
         EntryLimits::of(command, || self.least_spare_bytes(group).saturating_sub(self.store.file_bytes()))
     }
 
-    fn refuse_append(&self, command: &Command) -> Option<Problem> {
+    fn refuse_append(&self, (command, is_of_consumer): (&Command, bool)) -> Option<Problem> {
         streams_of(command).first()?;
-        let margin = if consumes(command) { CONSUMER_MARGIN } else { APPEND_MARGIN };
+        let margin = if is_of_consumer || consumes(command) { CONSUMER_MARGIN } else { APPEND_MARGIN };
         let required = append_required_bytes(self.store, &self.config.limits, margin);
         (self.space.free_bytes()? < required)
             .then(|| problems::no_space_for_records(self.config.node, required))
     }
 
-    /// Refuses a put that no quorum of a Raft group's voters has room for. A learner's disk stops no write.
-    fn refuse_for_majority(&self, members: &Members) -> Option<Problem> {
-        let short = self.short_of_room(members.all_voters().map(|voter| voter.node));
-        (!short.is_empty() && !members.is_quorum(|node| self.can_store(node)))
+    /// Refuses a write that no quorum of a Raft group's voters has room for. A learner's disk stops no write.
+    fn refuse_for_majority(&self, members: &Members, needed: SpaceLevel) -> Option<Problem> {
+        let short = self.short_of_room(members.all_voters().map(|voter| voter.node), needed);
+        (!short.is_empty() && !members.is_quorum(|node| self.can_store(node, needed)))
             .then(|| problems::no_space(&short))
     }
 
@@ -288,13 +312,13 @@ impl EngineContext<'_> {
         short.filter(|_| !members.is_quorum(|node| !is_short(node) && self.is_reached(node)))
     }
 
-    /// Those of these nodes that can be reached, and have no room for puts.
-    fn short_of_room(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
-        nodes.filter(|node| self.room_of(*node) < SpaceLevel::Everything && self.is_reached(*node)).collect()
+    /// Those of these nodes that can be reached, and have less room than a write needs.
+    fn short_of_room(&self, nodes: impl Iterator<Item = NodeId>, needed: SpaceLevel) -> Vec<NodeId> {
+        nodes.filter(|node| self.room_of(*node) < needed && self.is_reached(*node)).collect()
     }
 
-    fn can_store(&self, node: NodeId) -> bool {
-        self.room_of(node) == SpaceLevel::Everything && self.is_reached(node)
+    fn can_store(&self, node: NodeId, needed: SpaceLevel) -> bool {
+        self.room_of(node) >= needed && self.is_reached(node)
     }
 
     fn room_of(&self, node: NodeId) -> SpaceLevel {
@@ -311,8 +335,8 @@ impl EngineContext<'_> {
         match op {
             Op::Command(command) | Op::Once(_, command) if !frees(group, command) => {
                 let holders = self.directory.holders(group);
-                let short = self.short_of_room(holders.all());
-                (!short.is_empty() && !holders.is_quorum(|node| self.can_store(node)))
+                let short = self.short_of_room(holders.all(), SpaceLevel::Everything);
+                (!short.is_empty() && !holders.is_quorum(|node| self.can_store(node, SpaceLevel::Everything)))
                     .then(|| problems::no_space(&short))
             }
             _ => None,
@@ -332,7 +356,11 @@ impl EngineContext<'_> {
             // The meta group's entries are short and few, and they let replicas leave this disk.
             _ if group == GroupId::META && !self.space.is_log_full() => append.entries.len(),
             SpaceLevel::Everything | SpaceLevel::Following => append.entries.len(),
-            SpaceLevel::Freeing if self.refuse_for_majority(raft.members()).is_some() => append.entries.len(),
+            SpaceLevel::Freeing
+                if self.refuse_for_majority(raft.members(), SpaceLevel::Everything).is_some() =>
+            {
+                append.entries.len()
+            }
             SpaceLevel::Freeing => {
                 let new = append.entries[held..].iter();
                 held + new.take_while(|entry| entry_frees(group, &entry.data)).count()
@@ -355,7 +383,7 @@ impl EngineContext<'_> {
         if room == SpaceLevel::Freeing
             && (group == GroupId::META
                 || entry_frees(group, &first.data)
-                || self.refuse_for_majority(raft.members()).is_some())
+                || self.refuse_for_majority(raft.members(), SpaceLevel::Everything).is_some())
         {
             return false;
         }

@@ -334,3 +334,28 @@ fn a_job_finishes_with_its_writes_in_shards_that_have_reached_their_quota() {
     let job = shop.work(Vec::new(), 1).unwrap().remove(0);
     shop.transact(writes(), vec![TxnStep::Ack { group: "g".into(), job }]).unwrap();
 }
+
+#[test]
+fn workers_write_and_segments_shrink_on_disks_that_refuse_puts() {
+    let shop = Shop::with_jobs(three(), queue(Cleanup::Consumed));
+    let leave_mib = |mib: u64| {
+        (0..3).for_each(|node| shop.cluster.borrow_mut().disk_free(NodeId(node), mib << 20));
+        shop.pass_s(1);
+    };
+    let finish = |job: JobToken| {
+        let writes =
+            Vec::from_iter((0..9).map(|number| TxnOp::put(format!("k{number}").into_bytes(), *b"v")));
+        shop.transact(writes, vec![TxnStep::Ack { group: "g".into(), job }])
+    };
+    leave_mib(120);
+    assert_eq!(shop.call(put("k", "v")).unwrap_err().code, ErrorCode::NoSpace);
+    let mut running = shop.finish_from(1).unwrap();
+    shop.reclaim_all();
+    assert!(shop.describe().1.iter().all(|bounds| bounds.start == 0 && bounds.bytes < 1_024));
+    finish(running.remove(0)).unwrap();
+
+    leave_mib(60);
+    assert_eq!(finish(running.remove(0)).unwrap_err().code, ErrorCode::NoSpace);
+    let (summary, membership) = (stream::GroupSummary::shared(), Default::default());
+    shop.change(Change::StoreGroup { group: "g".into(), summary, membership }).unwrap();
+}

@@ -24,6 +24,8 @@ use crate::{
 const CLOSED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// Size below which a segment joins its neighbour's rewrite, so that scattered jobs leave few files.
 const JOINED_BYTES_MAX: u64 = 256 * 1024;
+/// Size up to which a rewrite joins segments while space is short. Its copy needs space before the run frees any.
+const SHORT_RUN_BYTES_MAX: u64 = 1024 * 1024;
 /// Pages of unfinished jobs for which a partition skips a pass. A million scattered jobs thus take little of a processor.
 const PAGES_PER_SKIP: u32 = 20;
 
@@ -53,6 +55,8 @@ pub struct Reclaimer {
     /// By file.
     surveys: BTreeMap<u64, Survey>,
     passes_to_skip: u32,
+    /// The first offset that some group had not taken in the last pass.
+    untaken: Option<u64>,
 }
 
 impl Reclaimer {
@@ -86,7 +90,8 @@ impl Reclaimer {
         let jobs = Arc::new(Unfinished::read(streams, &of, log.bounds.start..end).await?);
         self.passes_to_skip = jobs.pages / PAGES_PER_SKIP;
 
-        let pass = Pass { streams, of, contract, log, jobs };
+        let is_stalled = self.untaken.replace(jobs.proof.untaken()) == Some(jobs.proof.untaken());
+        let pass = Pass { streams, of, contract, log, jobs, is_stalled };
         let Plan { below, rewritable, job_bytes } = pass.plan(&mut self.surveys).await?;
         let is_full = contract.queue_bytes_max().is_some_and(|max| job_bytes > max);
         if is_full != pass.log.is_full {
@@ -100,7 +105,8 @@ impl Reclaimer {
         if let Some(offset) = below {
             pass.remove(Removal::Below(offset)).await?;
         }
-        let runs = runs(&rewritable, contract.segment_bytes);
+        let run_bytes_max = if is_short_of_space { SHORT_RUN_BYTES_MAX } else { u64::MAX };
+        let runs = runs(&rewritable, contract.segment_bytes.min(run_bytes_max));
         for run in &runs {
             pass.rewrite(run).await?;
         }
@@ -123,7 +129,7 @@ async fn retained<S: Streams>(streams: &S, of: &QueuePartition) -> Result<Retain
 /// A segment behind the oldest unfinished job, with its survey if retention would let its finished records go.
 type Candidate = (RetainedSegment, Option<Survey>);
 
-/// The runs of segments that are worth a rewrite. Runs without records come first, since a full disk admits only these.
+/// The runs of segments that are worth a rewrite. The smallest copies come first, since a full disk may admit only these.
 fn runs(candidates: &[Candidate], bytes_max: u64) -> Vec<Vec<RetainedSegment>> {
     let mut runs: Vec<(Vec<RetainedSegment>, Survey)> = Vec::new();
     let mut is_open = false;
@@ -148,7 +154,7 @@ fn runs(candidates: &[Candidate], bytes_max: u64) -> Vec<Vec<RetainedSegment>> {
         is_open = true;
     }
     runs.retain(|(run, sum)| sum.bytes <= run.iter().map(|segment| segment.bytes).sum::<u64>() / 2);
-    runs.sort_by_key(|(_, sum)| sum.has_records());
+    runs.sort_by_key(|(_, sum)| sum.bytes);
     runs.into_iter().map(|(run, _)| run).collect()
 }
 
@@ -168,6 +174,8 @@ struct Pass<'a, S> {
     contract: &'a Contract,
     log: RetainedPage,
     jobs: Arc<Unfinished>,
+    /// Whether the slowest group has taken no new job since the last pass.
+    is_stalled: bool,
 }
 
 impl<S: Streams> Pass<'_, S> {
@@ -183,9 +191,10 @@ impl<S: Streams> Pass<'_, S> {
                 (plan.below, left_bytes) = (has(Cleanup::Delete).then_some(segment.end), others_bytes);
                 continue;
             }
-            // A backlog drains from its start, so it needs no copy. And without its finished tombstones, a compacted
-            // stream would revive the unfinished records of their keys.
-            if !is_removable || segment.end > untaken || has(Cleanup::Compact) {
+            // A backlog drains from its start, so it needs a copy only of the segment in which it has stalled.
+            let is_backlog = segment.end > untaken && (segment.start >= untaken || !self.is_stalled);
+            // Without its finished tombstones, a compacted stream would revive the unfinished records of their keys.
+            if !is_removable || is_backlog || has(Cleanup::Compact) {
                 plan.job_bytes += if is_removable { segment.bytes } else { self.job_bytes(segment) };
                 plan.rewritable.push((*segment, None));
                 continue;

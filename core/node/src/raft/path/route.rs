@@ -190,10 +190,10 @@ impl Group {
             // The reshard repeats its freeze before the switch.
             Op::Command(command) if freeze::freezes(command) && self.owed_handover().is_some() => None,
             Op::Command(command) | Op::Once(_, command) => {
-                let no_space = context.refuse_for_space(self.id(), self.raft.members(), command);
-                let of_quota = (command, asked.request.options.consumes);
+                let write = (command, asked.request.options.consumes);
+                let no_space = context.refuse_for_space(self.id(), self.raft.members(), write);
                 let refusal =
-                    match no_space.or_else(|| context.refuse_for_quota(self.name(), self.id(), of_quota)) {
+                    match no_space.or_else(|| context.refuse_for_quota(self.name(), self.id(), write)) {
                         None => context.refuse_deletion(self.id(), command)?,
                         refusal => refusal,
                     };

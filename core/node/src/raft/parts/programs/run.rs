@@ -433,7 +433,7 @@ fn checked(
 ) -> Result<Command, Problem> {
     let command = Command::Program(entry);
     refuse_command(context.directory.contract_of(request).values, &command)
-        .or_else(|| context.refuse_for_space(replica.id(), replica.raft.members(), &command))
+        .or_else(|| context.refuse_for_space(replica.id(), replica.raft.members(), (&command, false)))
         .or_else(|| context.refuse_for_quota(replica.name(), replica.id(), (&command, false)))
         .or_else(|| {
             context
