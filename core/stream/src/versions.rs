@@ -311,6 +311,7 @@ impl Query {
             Query::Jobs { query: JobQuery::Spans { state: JobState::Dead, .. }, .. } => {
                 Feature::SixthStreamRules.since()
             }
+            Query::Jobs { query: JobQuery::Full { .. }, .. } => Feature::Queues.since(),
             Query::Jobs { .. } | Query::Unread { .. } | Query::Exhausted { .. } => {
                 Feature::SharedGroups.since()
             }

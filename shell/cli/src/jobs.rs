@@ -1,13 +1,13 @@
 //! `quorate jobs`: counts, lists and mends the jobs of a shared group.
 
 use cli_support::streams::{CommandKeyspace, check_available};
-use quorate::jobs::{JobName, JobQueue, ListedJob};
+use quorate::jobs::{JobName, JobQueue, JobState, ListedJob};
 use serde_json::{Value, json};
 
 use crate::{
     args::{
         Connection, KEYSPACE_DEFAULT,
-        jobs::{JobsCommand, ListJobs, NamedJob, ReturnJobs},
+        jobs::{CancelJobs, JobsCommand, ListJobs, NamedJob, ReturnJobs},
         stream::NamedGroup,
     },
     failure::{Exit, Failure, note},
@@ -83,6 +83,10 @@ async fn show(args: &NamedGroup, json: bool) -> Result<(), Failure> {
             Some("keep unfinished jobs with `quorate stream alter STREAM --cleanup delete --groups GROUP`"),
         );
     }
+    for JobQueue { stream, .. } in counts.queues.iter().filter(|queue| queue.full && !json) {
+        let message = format!("{stream} is full, and refuses new jobs");
+        note(&message, Some("finish or cancel jobs, or raise the stream's retention_bytes"));
+    }
     check_available(&counts.unavailable)
 }
 
@@ -153,9 +157,23 @@ async fn run_now(args: &NamedJob, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn cancel(args: &NamedJob, json: bool) -> Result<(), Failure> {
+async fn cancel(args: &CancelJobs, json: bool) -> Result<(), Failure> {
     let remote = CommandKeyspace::of(&args.connection)?;
-    let job = job_name(&remote, &args.stream, args.partition, args.offset).await?;
+    let Some(offset) = args.offset else {
+        let (progress, mut cancelled) = (Progress::counting("cancelling", "jobs", None, json), 0);
+        let result = cancel_dead(&remote, args, &progress, &mut cancelled).await;
+        progress.finish();
+        let jobs = counted(cancelled, "dead job");
+        result.map_err(|mut failure| {
+            if cancelled > 0 {
+                failure.message += &format!("\n  The command had cancelled {jobs}.");
+            }
+            failure
+        })?;
+        print_result(json, &json!({"cancelled": cancelled}), format!("cancelled {jobs}"));
+        return Ok(());
+    };
+    let job = job_name(&remote, &args.stream, args.partition, offset).await?;
     let result = remote.change(remote.keyspace.group(&args.group).cancel_job(&job)).await?;
     if !result.changed {
         let show = next_command(&args.connection, "show", &args.group, "");
@@ -163,6 +181,28 @@ async fn cancel(args: &NamedJob, json: bool) -> Result<(), Failure> {
     }
     print_result(json, &result, format!("cancelled job {}", place(&job)));
     Ok(())
+}
+
+async fn cancel_dead(
+    remote: &CommandKeyspace,
+    args: &CancelJobs,
+    progress: &Progress,
+    cancelled: &mut u64,
+) -> Result<(), Failure> {
+    let (group, mut after) = (remote.keyspace.group(&args.group), None::<String>);
+    loop {
+        let list = group.jobs(&args.stream, JobState::Dead, after.as_deref()).limit(PAGE_JOBS_MAX);
+        let page = remote.read(list).await?;
+        for listed in page.jobs {
+            let job = JobName::new(&args.stream, listed.record.partition, listed.record.offset);
+            *cancelled += u64::from(remote.change(group.cancel_job(&job)).await?.changed);
+            progress.add_path();
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 async fn return_jobs(args: &ReturnJobs, json: bool) -> Result<(), Failure> {

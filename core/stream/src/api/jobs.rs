@@ -351,6 +351,10 @@ pub enum JobQuery {
     },
     /// A group that does not exist has no settings.
     Settings,
+    /// Whether unfinished jobs make any partition of a stream refuse its producers.
+    Full {
+        stream: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -360,6 +364,7 @@ pub enum JobAnswer {
     Spans { jobs: PartitionJobs, more: bool, clock_ms: u64 },
     Status { stream_id: u64, is_finished: bool, outlasts_record: bool },
     Settings(GroupSettings),
+    Full(bool),
 }
 
 /// The jobs of a shared group in one partition.

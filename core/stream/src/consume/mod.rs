@@ -21,6 +21,9 @@ pub trait Streams {
     /// A failed or refused request.
     type Error: From<Refusal>;
 
+    /// Most queries that a caller may have in flight.
+    const QUERIES_AT_ONCE: usize = 1;
+
     /// Applies a command. A refusal is the inner error.
     fn command(
         &self,

@@ -91,6 +91,17 @@ impl Rows<'_> {
         Ok(page)
     }
 
+    /// Whether any partition refuses its producers.
+    pub(super) fn is_queue_full(&self, stream: &Stream) -> Step<bool> {
+        for partition in 0..stream.contract.partitions {
+            match self.check_queue_room(stream, partition) {
+                Err(MachineError::Refused(Refusal::QueueFull { .. })) => return Ok(true),
+                result => result?,
+            }
+        }
+        Ok(false)
+    }
+
     /// Refuses a producer while unfinished jobs keep a partition above `retention_bytes`.
     pub(super) fn check_queue_room(&self, stream: &Stream, partition: u32) -> Step {
         let (place, Some(limit)) = ((stream.id, partition), stream.contract.queue_bytes_max()) else {

@@ -262,8 +262,10 @@ fn finished_jobs_behind_a_snoozed_job_return_their_space() {
 fn a_full_queue_refuses_its_producers_but_not_its_workers() {
     let small = Contract { retention_bytes: Some(10_000), segment_bytes: 1_024, ..Contract::default() };
     let (replica, mut reclaimer) = (with(naming(&["g"], small)), Reclaimer::default());
+    let is_full = || done(jobs::job_counts(&replica, "g")).unwrap().0[0].is_full;
     append(&replica, 100);
     reclaim(&replica, &mut reclaimer);
+    assert!(is_full());
     let (one, full) =
         (record("k", None), Refusal::QueueFull { stream: at().stream, partition: 0, limit: 10_000 });
     let step = TxnStep::Append { stream: at().stream, record: one.clone() };
@@ -282,6 +284,7 @@ fn a_full_queue_refuses_its_producers_but_not_its_workers() {
     replica.transact(vec![step, TxnStep::Ack { group: "g".into(), job: token(&first[0]) }]).unwrap();
     assert_eq!(drain(&replica, "g", |offset| offset == 1).len(), 99);
     reclaim(&replica, &mut reclaimer);
+    assert!(!is_full());
     assert_eq!(offsets(&replica)[0], 1);
     assert!((10_000..12_000).contains(&describe(&replica).1.bytes), "{:?}", describe(&replica).1);
     append(&replica, 1);
@@ -467,4 +470,16 @@ fn a_queue_with_workers_takes_no_setting_that_loses_its_jobs() {
         let alter = Change::Alter { stream: name.clone(), id, version, contract: contract.into() };
         assert!(matches!(refusal(&replica, alter), Refusal::Invalid(text) if text.contains("shared group")));
     }
+}
+
+#[test]
+fn a_job_that_no_worker_takes_keeps_no_finished_job() {
+    let replica = with(naming(&["g"], Contract::default()));
+    append(&replica, 20);
+    assert_eq!(drain(&replica, "g", |_| false).len(), 20);
+    append(&replica, 2);
+    replica.pass(8 * DAY_MS);
+    reclaim(&replica, &mut Reclaimer::default());
+    assert_eq!(offsets(&replica), [20, 21]);
+    assert_eq!(drain(&replica, "g", |_| false), [20, 21]);
 }

@@ -203,6 +203,9 @@ pub struct JobQueue {
     pub oldest_age_ms: u64,
     /// Longest time for which a ready job has waited for a worker, in milliseconds, accurate to ten seconds.
     pub wait_ms: u64,
+    /// Whether unfinished jobs keep a partition above `retention_bytes`, so that it refuses its producers.
+    #[serde(default)]
+    pub full: bool,
 }
 
 /// A page of the jobs in one state.

@@ -72,10 +72,11 @@ Exit code 4 if the job is neither retrying nor dying.")]
 Examples:
   quorate jobs cancel senders emails --offset 18
   quorate jobs cancel senders emails --offset 18 --partition 2
+  quorate jobs cancel senders emails --all-dead
 
 The worker of a running job loses its lease. The record stays in its stream. Exit code 4 if no
 unfinished job is at that offset.")]
-    Cancel(NamedJob),
+    Cancel(CancelJobs),
     /// Let dead jobs run again, with new attempts.
     #[command(after_help = "\
 Examples:
@@ -122,6 +123,33 @@ pub struct NamedJob {
     /// The job's partition; required if the stream has several
     #[arg(long, value_name = "N")]
     pub partition: Option<u32>,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `quorate jobs cancel`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    group(ArgGroup::new("jobs").args(["offset", "all_dead"]).required(true)),
+    override_usage = "quorate jobs cancel [OPTIONS] <GROUP> <STREAM> <--offset <N>|--all-dead>"
+)]
+pub struct CancelJobs {
+    /// Name of the shared group
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub group: String,
+    /// Name of the stream, as `quorate jobs list` shows it
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub stream: String,
+    /// The offset of one job
+    #[arg(long, value_name = "N")]
+    pub offset: Option<u64>,
+    /// The job's partition; required if the stream has several
+    #[arg(long, value_name = "N", conflicts_with = "all_dead")]
+    pub partition: Option<u32>,
+    /// Cancel each job that the list of the group's dead jobs in the stream has
+    #[arg(long)]
+    pub all_dead: bool,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

@@ -78,6 +78,11 @@ async fn operators_mend(cluster: &Cluster) {
     assert_eq!(cluster.run(0, "jobs return senders emails --all").await, "returned 1 job\n");
     assert_eq!(counts().await, json!([2, 0, 0]));
     cluster.run(3, "jobs show nobody").await;
+
+    cluster.run(0, &work("emails", "--until-idle -- sh send.sh")).await;
+    cluster.run(0, "stream put emails new").await;
+    assert_eq!(cluster.run(0, "jobs cancel senders emails --all-dead").await, "cancelled 2 dead jobs\n");
+    assert_eq!(counts().await, json!([1, 0, 0]));
 }
 
 async fn a_temporary_failure_uses_no_attempt(cluster: &Cluster) {

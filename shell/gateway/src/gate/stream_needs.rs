@@ -188,6 +188,10 @@ impl<'a> Walk<'a, '_> {
             Query::Jobs { group, query: JobQuery::Streams | JobQuery::Settings } => {
                 self.see(Kind::Groups, group)
             }
+            Query::Jobs { group, query: JobQuery::Full { stream } } => {
+                self.see(Kind::Groups, group);
+                self.see(Kind::Streams, stream);
+            }
             Query::Jobs { group, query: JobQuery::Queues { sources } } => {
                 self.see(Kind::Groups, group);
                 sources.iter().for_each(|source| self.see(Kind::Streams, &source.stream));

@@ -210,6 +210,9 @@ impl NodeStreams {
 impl Streams for NodeStreams {
     type Error = Problem;
 
+    /// Strong reads that arrive together share the leader's confirmation, and so its wait.
+    const QUERIES_AT_ONCE: usize = 32;
+
     async fn command(&self, command: Command) -> Result<Result<ChangeResult, Refusal>, Problem> {
         self.apply(&self.node, self.deadline(), command).await
     }

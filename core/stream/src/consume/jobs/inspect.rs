@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
+
 use super::{
     Job, ask, change_jobs, queues,
     records::{ResponseBudget, SpanReader},
@@ -35,6 +37,8 @@ pub struct QueueCounts {
     pub due_for_ms: u64,
     /// By partition: the number of jobs that are neither finished nor dead, and the wall time of the oldest.
     pub living: BTreeMap<u32, (u64, Option<u64>)>,
+    /// Whether unfinished jobs make a partition refuse its producers.
+    pub is_full: bool,
     /// Whether the stream names the group, or a worker has asked for its jobs.
     is_queue: bool,
 }
@@ -52,12 +56,19 @@ pub async fn job_counts<S: Streams>(
     group: &str,
 ) -> Result<(Vec<QueueCounts>, Vec<UnavailablePartition>), S::Error> {
     let (mut all, mut unavailable) = (Vec::new(), Vec::new());
-    for name in used_streams(streams, group).await? {
-        match count(streams, group, &name, &mut unavailable).await {
-            Ok(counts) => all.push(counts),
-            Err(error) if used_streams(streams, group).await?.contains(&name) => return Err(error),
-            // The deletion of one stream must not hide the jobs of the others.
-            Err(_) => {}
+    let names = Vec::from_iter(used_streams(streams, group).await?);
+    for some in names.chunks(S::QUERIES_AT_ONCE) {
+        let counting = Vec::from_iter(some.iter().map(|name| count(streams, group, name)));
+        for (at, counted) in join_all(counting).await.into_iter().enumerate() {
+            match counted {
+                Ok((counts, lacking)) => {
+                    all.push(counts);
+                    unavailable.extend(lacking);
+                }
+                Err(error) if used_streams(streams, group).await?.contains(&some[at]) => return Err(error),
+                // The deletion of one stream must not hide the jobs of the others.
+                Err(_) => {}
+            }
         }
     }
     // Release 0.7.0 has noted the returned and the cancelled letters in a queue of their stream, which no worker serves.
@@ -77,10 +88,13 @@ async fn count<S: Streams>(
     streams: &S,
     group: &str,
     name: &str,
-    unavailable: &mut Vec<UnavailablePartition>,
-) -> Result<QueueCounts, S::Error> {
-    let (stream, source) = source_of(streams, name, unavailable).await?;
+) -> Result<(QueueCounts, Vec<UnavailablePartition>), S::Error> {
+    let mut unavailable = Vec::new();
+    let (stream, source) = source_of(streams, name, &mut unavailable).await?;
+    let is_full = stream.contract.queue_bytes_max().is_some()
+        && ask(streams, group, JobQuery::Full { stream: name.to_owned() }).await? == JobAnswer::Full(true);
     let mut all = QueueCounts {
+        is_full,
         is_queue: stream.contract.names_group(group),
         stream: stream.name,
         dead_letter: stream.contract.dead_letter,
@@ -106,7 +120,7 @@ async fn count<S: Streams>(
         all.oldest_ms = earlier(all.oldest_ms, oldest_ms);
         all.living.insert(queue.partition, (living, oldest_ms));
     }
-    Ok(all)
+    Ok((all, unavailable))
 }
 
 /// A place in the list of a stream's jobs.

@@ -47,6 +47,7 @@ impl Rows<'_> {
                 JobAnswer::Queues(all)
             }
             JobQuery::Settings => JobAnswer::Settings(self.group_settings(group)?),
+            JobQuery::Full { stream } => JobAnswer::Full(self.is_queue_full(&self.stream(stream)?)?),
             JobQuery::Spans { at, state, from } => {
                 let queue = self.queue_at(group, at)?;
                 self.check_known(group, &self.stream(&at.stream)?)?;

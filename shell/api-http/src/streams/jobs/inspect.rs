@@ -85,6 +85,7 @@ async fn queues(call: Call) -> Result<Response, HttpProblem> {
         removed: queue.removed,
         oldest_age_ms: age_ms(queue.oldest_ms),
         wait_ms: wait_ms(&queue),
+        full: queue.is_full,
         dead_letter: queue.dead_letter,
         stream: queue.stream,
     };

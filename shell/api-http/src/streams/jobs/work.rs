@@ -111,6 +111,9 @@ fn parse(group: String, request: WorkRequest) -> Result<Work, HttpProblem> {
             ));
         }
     }
+    if max == 0 && !streams.is_empty() && results.is_empty() && take_id.is_none() && !repeated {
+        return Err(invalid_field("max", "a take needs the most jobs that it may get, such as 1"));
+    }
     if repeated && max > 0 && take_id.is_none() {
         return Err(invalid_field("take_id", "a repeated take needs the number of the first"));
     }
