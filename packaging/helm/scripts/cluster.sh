@@ -35,6 +35,8 @@ add_missing_users() {
     echo "the Jobs have no users yet, so root adds them"
     add_user helm-backup backup
     add_user helm-monitor monitor
+    # A grant needs its keyspace, which an operator may have created with another contract.
+    as_root keyspace show helm-test >/dev/null 2>&1 || as_root keyspace create helm-test
     add_user helm-test read,write --keyspace helm-test --prefix quorate-verify/
     # This Job has the last user's certificate, so its login shows that all users exist.
     add_user helm-operator monitor,operate

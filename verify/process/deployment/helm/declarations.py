@@ -31,10 +31,12 @@ def access(options: argparse.Namespace, folder: Path) -> str:
         team = {"role": "shop", "issuer": "corp-id", "claims": {"groups": GROUP}, "requestsPerS": 2_000_000}
         admins = {"role": "root", "issuer": "corp-id", "claims": {"groups": "sre"}}
         issuers = {"corp-id": ISSUER, "old": ISSUER | {"url": "https://old.example.com"}}
-        declare(issuers=issuers, roles={"shop": [grant]}, bindings=[team, admins])
+        early = {"actions": ["read"], "keyspace": "later"}
+        declare(issuers=issuers, roles={"shop": [grant], "early": [early]}, bindings=[team, admins])
         db.connect()
         assert bindings() == {"corp-id": [("root", "sre"), ("shop", GROUP)], "old": []}, bindings()
         assert db.client("quorate role show shop").count("write") == 2
+        assert db.quorate("role show early")["grants"], "a grant needs its keyspace at the installation"
         db.quorate("role bind shop --issuer corp-id --claim groups=manual")
         db.quorate("issuer remove old")
         # The ledger's lines run as root, so a line that gives a right must have no effect.
@@ -44,6 +46,7 @@ def access(options: argparse.Namespace, folder: Path) -> str:
         assert bindings() == {"corp-id": [("shop", GROUP), ("shop", "manual")]}, f"a removed entry stays: {bindings()}"
         grants = db.client("quorate role show shop | grep -v ^audit")
         assert grants.count("read") == 2 and "write" not in grants and "audit" not in grants, grants
+        assert not db.quorate("role show early")["grants"], "a removed grant would open a later keyspace"
         declare()
         assert bindings() == {} and "helm-access" not in db.client("quorate keyspace list")
     return "issuers, grants and bindings are added, changed and removed"

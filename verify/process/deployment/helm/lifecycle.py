@@ -165,6 +165,7 @@ def versions(options: argparse.Namespace, folder: Path) -> str:
         shutil.copy(options.old, image(db, "old", 'exec old "$@"') / "old")
         db.prepare(image="quorate:old")
         db.helm("install")
+        db.connect()
         with db.under_load():
             db.helm("upgrade", "--set image=quorate:1")
             with contextlib.suppress(Timeout):
