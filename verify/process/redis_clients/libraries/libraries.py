@@ -147,11 +147,16 @@ def outage(options: argparse.Namespace, folder: str, _dice: random.Random) -> st
             if library is rq:
                 # RQ's scheduler ends at any lost connection, and its worker restarts it at the next maintenance.
                 worker += ["--maintenance-interval=5", "--worker-ttl=20"]
+            else:
+                worker += ["--loglevel=INFO"]
             tests.append(started(test, urls, 0, Path(folder, f"{library.__name__}.log")))
             for node in (1, 2):
                 log = Path(folder, f"{library.__name__}-{node}.log")
                 workers[log] = clients.enter_context(started(worker, urls, node, log))
         probe = clients.enter_context(contextlib.closing(cluster.redis(cluster.root)))
+        # A starting Celery worker also blocks for a second. The writes after that would have an unknown outcome.
+        starting = [log for log in workers if log.name.startswith("celery")]
+        wait_until("started workers", lambda: all("@test ready." in log.read_text() for log in starting), RUN_SECONDS)
         wait_until("idle workers", lambda: b"blocked_clients:4" in probe.one("INFO", "clients"), RUN_SECONDS, 0.2)
         with contextlib.ExitStack() as pause:
             for node in (1, 2):
