@@ -30,18 +30,19 @@ const (
 
 type dispatcher struct {
 	member  *groupMember
-	streams []string
 	handler Handler
 	options WorkerOptions
-	// values never ends. stopping ends when the worker takes no more jobs.
-	values, stopping context.Context
-	stop             context.CancelFunc
+	// values never ends. stopping ends when the worker takes no more jobs, and sending when it makes no more requests.
+	values, stopping, sending context.Context
+	stop                      context.CancelFunc
+	endSending                context.CancelCauseFunc
 	// isSignalled means that a signal has stopped the worker, and perhaps whatever a handler waits for.
 	isSignalled atomic.Bool
 
 	mu      sync.Mutex
 	changed sync.Cond
 	outbox  outbox
+	streams streamOrder
 	// ready has the jobs that wait for the return of a handler whose own job already has its result.
 	ready          []*heldJob
 	running, stuck map[*heldJob]bool
@@ -57,13 +58,14 @@ type dispatcher struct {
 
 func newDispatcher(ctx context.Context, w Worker, handler Handler, o WorkerOptions) *dispatcher {
 	d := &dispatcher{
-		member: w.group.member(o.Member, o.Lease), streams: w.streams, handler: handler, options: o,
+		member: w.group.member(o.Member, o.Lease), streams: streamOrder{preferred: w.streams}, handler: handler, options: o,
 		values: context.WithoutCancel(ctx), outbox: outbox{sent: map[*Job]bool{}},
 		running: map[*heldJob]bool{}, stuck: map[*heldJob]bool{},
 	}
 	// A silent node must leave time for another node.
 	d.member.attemptLimit = min(firstAttempt, o.Lease/4+attemptMin)
 	d.stopping, d.stop = context.WithCancel(ctx)
+	d.sending, d.endSending = context.WithCancelCause(d.values)
 	d.changed.L = &d.mu
 	return d
 }
@@ -76,7 +78,6 @@ func (d *dispatcher) run() error {
 	if d.options.Signals {
 		defer onTermination(func() {
 			if d.isSignalled.Swap(true) {
-				d.locked(func() { d.outbox.until = time.Now().Add(flushTime) })
 				hurry()
 			}
 			d.stop()
@@ -88,11 +89,16 @@ func (d *dispatcher) run() error {
 		d.takeJobs()
 	}()
 	<-d.stopping.Done()
-	d.locked(func() { d.outbox.until = time.Now().Add(d.options.Grace).Add(flushTime) })
 
 	grace, cancel := context.WithTimeout(patient, d.options.Grace)
 	defer cancel()
-	context.AfterFunc(grace, d.wake)
+	context.AfterFunc(grace, func() {
+		d.wake()
+		time.AfterFunc(flushTime, func() {
+			d.endSending(notApplied(ErrCancelled, "the worker has stopped before a node confirmed the result",
+				"none: an unfinished job runs again after its lease"))
+		})
+	})
 	// A waiting take of this worker must not get the released jobs.
 	<-taking
 	var rest []*heldJob
@@ -123,7 +129,7 @@ func (d *dispatcher) takeJobs() {
 	if d.options.UntilIdle {
 		wait = takeWaitMin
 	}
-	take, takenAt := jobTake{streams: d.streams, id: takeID()}, time.Time{}
+	take, takenAt := jobTake{id: takeID()}, time.Time{}
 	for failures := 0; ; {
 		var batch []*parcel
 		var isLast bool
@@ -134,7 +140,7 @@ func (d *dispatcher) takeJobs() {
 				d.changed.Wait()
 			}
 			if d.awaitsHandler, take.limit, take.wait = false, 0, 0; d.stopping.Err() == nil {
-				take.limit, batch = max(1, d.free()), d.outbox.drain()
+				take.streams, take.limit, batch = d.streams.next(), max(1, d.free()), d.outbox.drain()
 			}
 			d.isTakingNow = len(batch) > 0
 			isIdle := len(d.running)+len(d.ready) == 0 && d.outbox.size() == len(batch)
@@ -179,7 +185,7 @@ func (d *dispatcher) takeJobs() {
 		}
 	}
 	if take.isRepeated {
-		ctx, cancel := context.WithTimeout(d.values, recoveryTime)
+		ctx, cancel := context.WithTimeout(d.sending, recoveryTime)
 		defer cancel()
 		if wire, e := d.request(ctx, &take, nil); e == nil {
 			d.accept(wire, takenAt)
@@ -220,9 +226,9 @@ func (d *dispatcher) sendResults() {
 			if batch == nil {
 				return
 			}
-			if _, e := d.request(d.values, nil, batch); e != nil && isOutage(e) {
+			if _, e := d.request(d.sending, nil, batch); e != nil && isOutage(e) {
 				failures++
-				sleep(d.member.group.keyspace.client.lifetime, takePause+backoff(failures))
+				sleep(d.sending, takePause+backoff(failures))
 			} else {
 				failures = 0
 			}
@@ -238,8 +244,11 @@ func (d *dispatcher) request(ctx context.Context, take *jobTake, batch []*parcel
 	}
 	// The results of a refused take may succeed without it.
 	e := asError(err)
-	isFinal := take == nil && !isOutage(e)
-	if isFinal {
+	isOver, isFinal := d.sending.Err() != nil, take == nil && !isOutage(e)
+	if isOver {
+		e, isFinal = contextError(d.sending), true
+		e.Applied = Unknown
+	} else if isFinal {
 		d.abort(e)
 	} else if isOutage(e) && (take == nil || d.stopping.Err() == nil || take.limit == 0) {
 		d.options.OnError(e, nil)
@@ -332,6 +341,7 @@ func (d *dispatcher) pack(result jobResult) *parcel {
 func (d *dispatcher) enqueue(p *parcel) {
 	if p != nil {
 		d.outbox.queued = append(d.outbox.queued, p)
+		d.streams.onResult(p.jobResult)
 	}
 }
 

@@ -81,7 +81,7 @@ func (h *heldJob) outlast(ctx context.Context, err error, failures int) bool {
 	return sleep(ctx, finishPause+backoff(failures)) && h.lease.Err() == nil
 }
 
-// withBackoff leaves the contract's backoff in place if the program's function panics.
+// withBackoff leaves the contract's backoff in place if the program's function panics or overflows.
 func (h *heldJob) withBackoff(result jobResult) (completed jobResult) {
 	defer func() {
 		if value := recover(); value != nil {
@@ -90,8 +90,12 @@ func (h *heldJob) withBackoff(result jobResult) (completed jobResult) {
 		}
 	}()
 	if backoff := h.dispatcher.options.Backoff; backoff != nil && result.action == actionFail && result.delay == nil {
-		delay := min(max(backoff(h.Attempt), 0), jobDelayMax)
-		result.delay = &delay
+		if delay := backoff(h.Attempt); delay >= 0 {
+			result.delay = new(min(delay, jobDelayMax))
+		} else {
+			h.dispatcher.options.OnError(invalid(fmt.Sprintf("Backoff has returned %v", delay),
+				"return no negative time, and check for an overflow"), h.Job)
+		}
 	}
 	return result
 }
@@ -106,6 +110,19 @@ func (h *heldJob) afterError(err error, text string) jobResult {
 		return jobResult{action: actionSnooze, delay: new(snoozeTime)}
 	}
 	return jobResult{action: actionFail, text: text}
+}
+
+// usable replaces an error whose methods panic, such as a nil pointer of an error type.
+func usable(err error) (checked error) {
+	defer func() {
+		if value := recover(); value != nil {
+			checked = fmt.Errorf("the handler's error of type %T has panicked: %v; a success needs a plain nil", err, value)
+		}
+	}()
+	if err != nil {
+		_, _, _ = err.Error(), wasStopped(err), isObstacle(err, false)
+	}
+	return err
 }
 
 // run calls the handler, and posts its result.
@@ -138,7 +155,7 @@ func (h *heldJob) run() {
 		d.leave(h, p)
 		h.watch(p, err == nil && !wasInterrupted)
 	}()
-	err = d.handler(ctx, h.Job)
+	err = usable(d.handler(ctx, h.Job))
 }
 
 // conclude returns the parcel that ends the attempt with this result, or nil if the attempt has a result. The caller

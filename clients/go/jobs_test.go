@@ -10,6 +10,8 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"os"
+	"os/exec"
 	"runtime"
 	"slices"
 	"strings"
@@ -344,8 +346,69 @@ func TestPanicsOfTheOptionsDoNotEndTheWorker(t *testing.T) {
 	equal(t, listed(g, quorate.JobRetrying), []string{"a/1/EOF"})
 }
 
+func TestOverflowedBackoffAndAnExitOfOnErrorAreHarmless(t *testing.T) {
+	_, g := withJobs(t, "a")
+	is(t, g.Worker("s").Run(ctx, func(context.Context, *quorate.Job) error { return io.EOF }, quorate.WorkerOptions{
+		UntilIdle: true,
+		Backoff:   func(attempt int) time.Duration { return time.Second << (33 + attempt) },
+		OnError:   func(error, *quorate.Job) { runtime.Goexit() },
+	}), nil)
+	equal(t, listed(g, quorate.JobRetrying), []string{"a/1/EOF"})
+}
+
+func TestNilPointerAsAnErrorFailsOnlyItsJob(t *testing.T) {
+	errs := map[string]error{
+		"foreign": (*os.PathError)(nil), "own": (*quorate.Error)(nil), "fine": nil,
+		"wrapped": fmt.Errorf("child: %w", (*exec.ExitError)(nil)),
+	}
+	_, g := withJobs(t, slices.Collect(maps.Keys(errs))...)
+	handle := func(_ context.Context, job *quorate.Job) error { return errs[string(job.Value)] }
+	reported := server.RunUntilIdle(t, quoratetest.Work{Worker: g.Worker("s"), Handler: handle})
+	equal(t, strings.Count(errors.Join(reported...).Error(), "a success needs a plain nil"), 3)
+	equal(t, unfinished(g), 3)
+}
+
+func TestSnoozedJobsLeaveTheLaterStreamsATurn(t *testing.T) {
+	k, g := withJobs(t, "last")
+	for _, name := range []string{"snoozes", "releases"} {
+		must(k.Stream(name).Create(ctx, nil))
+		run(k, quorate.OpAppend(name, quorate.NewRecord{Value: []byte(name)}))
+	}
+	var seen []string
+	is(t, runJobs(g.Worker("snoozes", "releases", "s"), 4, quorate.WorkerOptions{}, func(ctx context.Context, job *quorate.Job) error {
+		switch seen = append(seen, job.Stream); job.Stream {
+		case "snoozes":
+			return job.Snooze(ctx, 0)
+		case "releases":
+			return job.Release(ctx)
+		}
+		return nil
+	}), nil)
+	equal(t, seen, []string{"snoozes", "releases", "s", "snoozes"})
+}
+
+func TestStopInterruptsAResultThatNoNodeAnswers(t *testing.T) {
+	k, _ := withJobs(t, "a")
+	g := relayed(t, k, func(sent workRequest, r *http.Request) (*http.Response, error) {
+		if len(sent.Results) == 0 {
+			return forward(r)
+		}
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	})
+	var reported []error
+	options := quorate.WorkerOptions{
+		Grace: time.Millisecond, OnError: func(err error, _ *quorate.Job) { reported = append(reported, err) },
+	}
+	is(t, runJobs(g.Worker("s"), 1, options, succeed), nil)
+	equal(t, len(reported), 1)
+	is(t, reported[0], quorate.ErrCancelled)
+}
+
 func TestWorkersFeedEachOtherAndWaitsAreSkipped(t *testing.T) {
-	k, mailers := withJobs(t)
+	k := sharded(t)
+	mailers := k.Group("g")
+	must(k.Stream("s").Create(ctx, quorate.Contract{"backoff_ms": 1}))
 	must(k.Stream("orders").Create(ctx, nil))
 	run(k, quorate.OpAppend("orders", quorate.NewRecord{Value: []byte("17")}))
 	var sent []string
@@ -364,11 +427,41 @@ func TestWorkersFeedEachOtherAndWaitsAreSkipped(t *testing.T) {
 	works := []quoratetest.Work{
 		{Worker: mailers.Worker("s"), Handler: mail}, {Worker: k.Group("clerks").Worker("orders"), Handler: order},
 	}
-	equal(t, fmt.Sprint(quoratetest.RunUntilIdle(t, works...), sent), "[EOF] []")
+	equal(t, fmt.Sprint(server.RunUntilIdle(t, works...), sent), "[EOF] []")
 	equal(t, server.SkipWaits(t, k), 3)
-	equal(t, len(quoratetest.RunUntilIdle(t, works...)), 0)
+	equal(t, len(server.RunUntilIdle(t, works...)), 0)
 	equal(t, slices.Sorted(slices.Values(sent)), []string{"later", "later", "now"})
 	equal(t, server.SkipWaits(t, k), 0)
+}
+
+// fatalTest notes a fatal error in place of failing the test.
+type fatalTest struct {
+	testing.TB
+	message string
+}
+
+func (f *fatalTest) Fatal(parts ...any) {
+	f.message = fmt.Sprint(parts...)
+	runtime.Goexit()
+}
+
+func TestServerLeavesOtherClustersAndCollectorsAlone(t *testing.T) {
+	other, test := quoratetest.New(t).Client.Keyspace("default"), &fatalTest{TB: t}
+	must(other.Stream("s").Create(ctx, nil))
+	run(other, quorate.OpAppend("s", quorate.NewRecord{Value: []byte("a")}.WithDelay(long)))
+	equal(t, server.SkipWaits(t, other), 0)
+	var running sync.WaitGroup
+	running.Go(func() {
+		server.RunUntilIdle(test, quoratetest.Work{Worker: other.Group("g").Worker("s"), Handler: succeed})
+	})
+	running.Wait()
+	equal(t, strings.Contains(test.message, "not for this test server"), true)
+
+	program := t.TempDir() + "/node"
+	must(0, os.WriteFile(program, []byte("#!/bin/sh\necho \"service=$OTEL_SERVICE_NAME.\" >&2"), 0o700))
+	t.Setenv("QUORATE_BINARY", program)
+	t.Setenv("OTEL_SERVICE_NAME", "shop")
+	equal(t, strings.Contains(errorOf(quoratetest.Start()).Error(), "service=."), true)
 }
 
 func TestPermanentErrorEndsTheWorker(t *testing.T) {

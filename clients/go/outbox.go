@@ -2,10 +2,7 @@
 
 package quorate
 
-import (
-	"slices"
-	"time"
-)
+import "slices"
 
 // parcel is a result that waits for its answer.
 type parcel struct {
@@ -21,8 +18,6 @@ type outbox struct {
 	queued []*parcel
 	// sent has the jobs with a result in a request. A late renewal must not follow the job's next result.
 	sent map[*Job]bool
-	// until is the time after which no result is repeated. Only a stop sets it: a job's token decides, not its lease.
-	until time.Time
 }
 
 // size returns the number of results without an answer.
@@ -57,12 +52,12 @@ func (o *outbox) answer(batch []*parcel, effects []jobEffect) {
 	}
 }
 
-// fail queues the results of a failed request again, unless the error is final or the time is over.
+// fail queues the results of a failed request again, unless the error is final. A job's token decides, not its lease.
 func (o *outbox) fail(batch []*parcel, err *Error, isFinal bool) {
 	var again []*parcel
 	for _, p := range batch {
 		delete(o.sent, p.job)
-		if !isFinal && (o.until.IsZero() || time.Now().Before(o.until)) {
+		if !isFinal {
 			again = append(again, p)
 			continue
 		}

@@ -1,7 +1,7 @@
 // W3C trace context for requests and records.
 //
 // A repeated request must be equal to the first, although its span differs. An automatic idempotency key therefore ends
-// in the traceparent of its records, and a request under the program's own key gives its records none.
+// in the trace context of its records, and a request under the program's own key gives its records none.
 
 package quorate
 
@@ -14,36 +14,47 @@ import (
 	"strings"
 )
 
+// TraceContext has the values of the W3C headers traceparent and tracestate. Either may be empty.
+type TraceContext struct{ Parent, State string }
+
 // Tracer connects a client with a library for traces. The module quorate.example/quorate/quorateotel has the one for
 // OpenTelemetry.
 type Tracer interface {
-	// Traceparent returns the W3C header for the context's span, or "" without a span.
-	Traceparent(ctx context.Context) string
-	// StartJob begins the span of an attempt. The traceparent is that of the job's record, if any, and may be invalid.
+	// TraceContext returns the headers for the context's span, or the zero value without a span.
+	TraceContext(ctx context.Context) TraceContext
+	// StartJob begins the span of an attempt. The producer's headers are those of the job's record, and may be invalid.
 	// The function ends the span, with the handler's error.
-	StartJob(ctx context.Context, group string, job *Job, traceparent string) (context.Context, func(error))
+	StartJob(ctx context.Context, group string, job *Job, producer TraceContext) (context.Context, func(error))
 }
 
-const traceparentName = "traceparent"
+const (
+	traceparentName, tracestateName = "traceparent", "tracestate"
+	// tracestateBytesMax is the room that an automatic key has left.
+	tracestateBytesMax = 160
+)
 
 var appendingPath = regexp.MustCompile(`^/v1/keyspaces/[^/]+/(txn|streams/[^/]+/(records/batch|delayed/[^/]+))$`)
 
-// trace gives the request, and each record that it appends or delays, the header traceparent. A record keeps its own.
-// The result is the end of the request's automatic key.
+// trace gives the request, and each record that it appends or delays, the header traceparent. A record keeps its own,
+// or else gets the tracestate too. The result is the end of the request's automatic key.
 func (r *request) trace(ctx context.Context) (keySuffix string) {
-	var parent string
+	var span TraceContext
 	// A worker's requests and renewals serve many spans.
 	if r.client.tracer != nil && !r.isExempt {
-		if parent = r.client.tracer.Traceparent(ctx); parent != "" {
-			r.header.Set(traceparentName, parent)
+		if span = r.client.tracer.TraceContext(ctx); span.Parent != "" {
+			r.header.Set(traceparentName, span.Parent)
+		}
+		if len(span.State) > tracestateBytesMax {
+			span.State = span.State[:max(0, strings.LastIndexByte(span.State[:tracestateBytesMax+1], ','))]
 		}
 	}
 	if strings.HasPrefix(string(r.key), automaticKeyPrefix) {
-		_, parent, _ = strings.Cut(string(r.key), ".")
+		_, carried, _ := strings.Cut(string(r.key), ".")
+		span.Parent, span.State, _ = strings.Cut(carried, ".")
 	} else if r.key != "" {
 		return ""
 	}
-	if parent == "" || !appendingPath.MatchString(r.path) {
+	if span.Parent == "" || !appendingPath.MatchString(r.path) {
 		return ""
 	}
 	var document object
@@ -51,11 +62,15 @@ func (r *request) trace(ctx context.Context) (keySuffix string) {
 	if decoder.UseNumber(); decoder.Decode(&document) != nil {
 		return ""
 	}
-	name := encode(traceparentName)
+	name, suffix := encode(traceparentName), "."+span.Parent
+	added := []any{object{"name_base64": name, "value": span.Parent}}
+	if span.State != "" {
+		added, suffix = append(added, object{"name_base64": encode(tracestateName), "value": span.State}), suffix+"."+span.State
+	}
 	for _, record := range recordsOf(document) {
 		headers := listAt(record, "headers")
 		if !slices.ContainsFunc(headers, func(header any) bool { return fieldAt(header, "name_base64") == name }) {
-			record["headers"], keySuffix = append(headers, object{"name_base64": name, "value": parent}), "."+parent
+			record["headers"], keySuffix = append(headers, added...), suffix
 		}
 	}
 	if keySuffix != "" {
@@ -93,11 +108,14 @@ func (j *Job) startSpan(ctx context.Context) (context.Context, func(error)) {
 	if tracer == nil {
 		return ctx, func(error) {}
 	}
-	var parent string
+	var producer TraceContext
 	for _, header := range j.Headers {
-		if header.Name == traceparentName {
-			parent = string(header.Value)
+		switch header.Name {
+		case traceparentName:
+			producer.Parent = string(header.Value)
+		case tracestateName:
+			producer.State = string(header.Value)
 		}
 	}
-	return tracer.StartJob(ctx, j.member.group.name, j, parent)
+	return tracer.StartJob(ctx, j.member.group.name, j, producer)
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"time"
 )
@@ -133,6 +134,28 @@ func (m *groupMember) undo(ctx context.Context, take jobTake) {
 		release := func(w wireJob) jobResult { return jobResult{job: m.job(w), action: actionRelease} }
 		_, _ = m.work(ctx, nil, convert(wire.Jobs, release))
 	}
+}
+
+// streamOrder is the order in which a worker asks its streams. A job can be snoozed or released for ever, so its stream
+// then comes last in the next take.
+type streamOrder struct {
+	preferred, present []string
+	hasYielded         bool
+}
+
+func (o *streamOrder) onResult(result jobResult) {
+	if result.action == actionSnooze || result.action == actionRelease {
+		others := slices.DeleteFunc(slices.Clone(o.present), func(name string) bool { return name == result.job.Stream })
+		o.present, o.hasYielded = append(others, result.job.Stream), true
+	}
+}
+
+func (o *streamOrder) next() []string {
+	if !o.hasYielded {
+		o.present = o.preferred
+	}
+	o.hasYielded = false
+	return o.present
 }
 
 func checkStreams(streams []string) error {

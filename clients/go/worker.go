@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -32,7 +33,8 @@ type WorkerOptions struct {
 	Grace time.Duration
 	// Member is the worker's name in lists of jobs. The default is the host and the process.
 	Member string
-	// Backoff returns the wait after a failed attempt, which counts from 1. It replaces the contract's backoff.
+	// Backoff returns the wait after a failed attempt, which counts from 1. It replaces the contract's backoff, unless
+	// it is negative.
 	Backoff func(attempt int) time.Duration
 	// OnError gets the errors of handlers and of requests, from several goroutines. The job is nil for a request. The
 	// default logs with package slog.
@@ -50,8 +52,12 @@ type Worker struct {
 	streams []string
 }
 
-// Worker returns a worker. A later stream gives jobs only if the earlier streams have too few.
+// Worker returns a worker. A later stream gives jobs only if the earlier streams have too few, or have just had a job
+// snoozed or released.
 func (g Group) Worker(streams ...string) Worker { return Worker{g, slices.Clone(streams)} }
+
+// Endpoints returns the addresses with which the worker's client was created.
+func (w Worker) Endpoints() []string { return slices.Clone(w.group.keyspace.client.nodes.named) }
 
 // Run calls the handler for each job, and outlasts outages. When the context ends, it takes no more jobs, waits for the
 // handlers for up to Grace, releases the rest, and returns nil. After a permanent error, such as an unknown stream, a
@@ -76,18 +82,22 @@ func (w Worker) Run(ctx context.Context, handler Handler, o WorkerOptions) error
 	return newDispatcher(ctx, w, handler, o).run()
 }
 
-// guarded keeps a panic of the program's function from ending the worker.
+// guarded keeps a panic of the program's function, or its t.Fatal in a test, from ending a goroutine of the worker.
 func guarded(onError func(error, *Job)) func(error, *Job) {
 	if onError == nil {
 		return logJobError
 	}
 	return func(err error, job *Job) {
-		defer func() {
-			if value := recover(); value != nil {
-				logJobError(fmt.Errorf("OnError has panicked with %v at: %w", value, err), job)
-			}
-		}()
-		onError(err, job)
+		var call sync.WaitGroup
+		call.Go(func() {
+			defer func() {
+				if value := recover(); value != nil {
+					logJobError(fmt.Errorf("OnError has panicked with %v at: %w", value, err), job)
+				}
+			}()
+			onError(err, job)
+		})
+		call.Wait()
 	}
 }
 

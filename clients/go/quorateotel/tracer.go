@@ -14,23 +14,25 @@ import (
 	"quorate.example/quorate"
 )
 
-const header = "traceparent"
+const parentName, stateName = "traceparent", "tracestate"
 
 type tracer struct{ spans trace.Tracer }
 
 // Tracer returns the value for [quorate.Config.Tracer]. The provider is usually otel.GetTracerProvider().
 func Tracer(provider trace.TracerProvider) quorate.Tracer { return tracer{provider.Tracer("quorate")} }
 
-func (tracer) Traceparent(ctx context.Context) string {
+func (tracer) TraceContext(ctx context.Context) quorate.TraceContext {
 	carrier := propagation.MapCarrier{}
 	propagation.TraceContext{}.Inject(ctx, carrier)
-	return carrier[header]
+	return quorate.TraceContext{Parent: carrier[parentName], State: carrier[stateName]}
 }
 
 // StartJob begins a span that is a child of the producer's span and links to it, or else begins a trace.
-func (t tracer) StartJob(ctx context.Context, group string, job *quorate.Job, parent string) (context.Context, func(error)) {
-	carried := propagation.TraceContext{}.Extract(context.Background(), propagation.MapCarrier{header: parent})
-	producer := trace.SpanContextFromContext(carried)
+func (t tracer) StartJob(
+	ctx context.Context, group string, job *quorate.Job, headers quorate.TraceContext,
+) (context.Context, func(error)) {
+	carrier := propagation.MapCarrier{parentName: headers.Parent, stateName: headers.State}
+	producer := trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), carrier))
 	ctx, span := t.spans.Start(trace.ContextWithSpanContext(ctx, producer), "process "+job.Stream,
 		trace.WithSpanKind(trace.SpanKindConsumer),
 		// An SDK drops a link that is invalid and empty.

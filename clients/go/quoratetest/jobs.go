@@ -9,6 +9,7 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,8 +18,12 @@ import (
 	"quorate.example/quorate"
 )
 
-// lookEvery is the interval at which SkipWaits checks that a record was appended.
-const lookEvery = 20 * time.Millisecond
+const (
+	// lookEvery is the interval at which SkipWaits checks that a record was appended.
+	lookEvery = 20 * time.Millisecond
+	// endlessBackoff outlasts a test on any machine.
+	endlessBackoff = 24 * time.Hour
+)
 
 // Work is a worker with the arguments of its Run.
 type Work struct {
@@ -28,15 +33,21 @@ type Work struct {
 }
 
 // RunUntilIdle runs each worker until none has a ready job, also if handlers append jobs for each other. It returns the
-// errors of the jobs.
-func RunUntilIdle(t testing.TB, works ...Work) (errs []error) {
+// errors of the jobs. A failed job waits for [Server.SkipWaits], whatever its backoff.
+func (s *Server) RunUntilIdle(t testing.TB, works ...Work) (errs []error) {
 	t.Helper()
+	for _, work := range works {
+		if !slices.Equal(work.Worker.Endpoints(), []string{s.Endpoint}) {
+			t.Fatal("the worker's client is not for this test server: create the worker from the test's keyspace")
+		}
+	}
 	var mu sync.Mutex
 	var hasWorked atomic.Bool
 	for isFirst := true; isFirst || hasWorked.Swap(false); isFirst = false {
 		for _, work := range works {
 			options := work.Options
 			options.UntilIdle, options.Signals = true, false
+			options.Backoff = func(int) time.Duration { return endlessBackoff }
 			options.OnError = func(err error, job *quorate.Job) {
 				if work.Options.OnError != nil {
 					work.Options.OnError(err, job)
@@ -62,6 +73,8 @@ func (s *Server) SkipWaits(t testing.TB, keyspace *quorate.Keyspace) (count int)
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
+	// The given client could be that of a production cluster.
+	keyspace = s.Client.Keyspace(keyspace.Name())
 	for _, name := range s.streamNames(t, keyspace, "") {
 		count += skipDelays(ctx, t, keyspace.Stream(name))
 	}

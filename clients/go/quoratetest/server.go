@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -52,6 +53,8 @@ func Start() (*Server, error) {
 	s.process = exec.Command(cmp.Or(os.Getenv("QUORATE_BINARY"), "quorate"), "server",
 		"--data-dir", directory, "--cluster-id", fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()),
 		"--http", "127.0.0.1:0", "--ready-json", "--exit-on-stdin-close", "--log", "warn")
+	// The node must not export its spans to the collector of the program's environment.
+	s.process.Env = slices.DeleteFunc(os.Environ(), func(each string) bool { return strings.HasPrefix(each, "OTEL_") })
 	var output strings.Builder
 	s.process.Stderr = &output
 	if err := s.start(); err != nil {
