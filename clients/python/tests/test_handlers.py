@@ -2,10 +2,12 @@
 
 import asyncio
 import contextvars
+import decimal
 import multiprocessing
 import os
 import resource
 import signal
+import subprocess
 import sys
 import threading
 import time
@@ -29,11 +31,11 @@ def ignore(error: BaseException, job: object) -> None:
     pass
 
 
-def run_tasks(group: Group, handler: Callable[[AsyncJob], Any]) -> None:
+def run_tasks(group: Group, handler: Callable[[AsyncJob], Any], concurrency: int = 1, **options: Any) -> None:
     async def work() -> None:
         async with AsyncClient(group.keyspace.client.endpoints) as client:
-            worker = client.keyspace(group.keyspace.name).group(group.name).worker("jobs", on_error=ignore)
-            await worker.run(handler, until_idle=True)
+            worker = client.keyspace(group.keyspace.name).group(group.name).worker("jobs", on_error=ignore, **options)
+            await worker.run(handler, concurrency=concurrency, until_idle=True)
 
     asyncio.run(asyncio.wait_for(work(), PATIENCE_S))
 
@@ -47,15 +49,16 @@ def test_each_job_begins_with_the_context_of_the_worker(keyspace: Keyspace, kind
     group, seen = queue(keyspace, "ann", "bob"), []
 
     def handle(job: Job | AsyncJob) -> None:
-        seen.append(TENANT.get())
+        seen.append((TENANT.get(), decimal.getcontext().prec))
         TENANT.set(job.text)
+        decimal.getcontext().prec = 3
 
     async def handle_in_task(job: AsyncJob) -> None:
         handle(job)
 
-    with TENANT.set("shop"):
+    with TENANT.set("shop"), decimal.localcontext(prec=9):
         run_tasks(group, handle_in_task) if kind == "tasks" else group.worker("jobs").run(handle, until_idle=True)
-    assert seen == ["shop", "shop"]
+    assert seen == [("shop", 9), ("shop", 9)]
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
@@ -127,6 +130,83 @@ def test_a_forked_child_has_the_earlier_signal_handlers_and_its_own_requests(key
 
     group.worker("jobs").run(handle, until_idle=True)
     assert (codes, counts(group)) == ([-signal.SIGTERM, 0], {"retrying": 1})
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+@pytest.mark.parametrize("kind", ["threads", "tasks"])
+def test_a_forked_child_ends_with_its_own_status(keyspace: Keyspace, kind: str) -> None:
+    endings: dict[str, Callable[[], object]] = {"exits": lambda: sys.exit(3), "raises": lambda: 1 / 0, "returns": str}
+    group, codes = queue(keyspace, *endings), {}
+
+    def handle(job: Job | AsyncJob) -> None:
+        if child := os.fork():
+            codes[job.text] = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        else:
+            endings[job.text]()
+
+    async def handle_in_task(job: AsyncJob) -> None:
+        handle(job)
+
+    run_tasks(group, handle_in_task) if kind == "tasks" else group.worker("jobs").run(handle, until_idle=True)
+    assert (codes, counts(group)) == ({"exits": 3, "raises": 1, "returns": 0}, {})
+
+
+def test_a_job_that_blocks_the_event_loop_costs_its_neighbour_no_attempt(keyspace: Keyspace) -> None:
+    group, begun, both = queue(keyspace, "blocks", "waits", backoff_ms=HOUR_MS), [], asyncio.Barrier(2)
+
+    async def handle(job: AsyncJob) -> None:
+        begun.append((job.text, job.attempt))
+        if len(begun) <= both.parties:
+            await both.wait()
+            if job.text == "blocks":
+                wait_until("both jobs reach their time limit", lambda: "running" not in counts(group))
+            await job.cancel_event.wait()
+
+    run_tasks(group, handle, concurrency=2, time_limit_s=2)
+    assert sorted(begun) == [("blocks", 1), ("waits", 1), ("waits", 1)]
+    assert errors(group) == ["the handler has exceeded its time limit of 2 s"]
+
+
+def test_snoozed_jobs_leave_the_later_streams_a_turn(keyspace: Keyspace) -> None:
+    names, seen = ["snoozes", "releases", "last"], []
+    for name in names:
+        group = queue(keyspace, name, name=name)
+
+    def handle(job: Job) -> None:
+        seen.append(job.text)
+        if len(seen) > len(names):
+            worker.stop()
+        elif job.text != "last":
+            job.snooze(0) if job.text == "snoozes" else job.release()
+
+    worker = group.worker(*names)
+    worker.run(handle)
+    assert seen == [*names, "snoozes"]
+
+
+@pytest.mark.parametrize(
+    ("shape", "status"),
+    [
+        *((shape, -signal.SIGTERM) for shape in ("beside_a_server", "beside_a_thread", "blocked")),
+        *((shape, 0) for shape in ("in_two_threads", "with_cleanup", "with_cleanup_in_task")),
+    ],
+)
+def test_sigterm_ends_a_program_around_a_worker(
+    keyspace: Keyspace, endpoints: list[str], shape: str, status: int
+) -> None:
+    group = queue(keyspace, "a", "b")
+    program = [sys.executable, os.path.join(os.path.dirname(__file__), "embedding_app.py"), shape, keyspace.name]
+    environment = {**os.environ, "QUORATE_ENDPOINTS": ",".join(endpoints)}
+    with subprocess.Popen([*program, group.name], env=environment, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout
+            for _ in range(2 if shape == "in_two_threads" else 1):
+                assert process.stdout.readline() == b"begun\n"
+            process.terminate()
+            assert process.wait(PATIENCE_S) == status
+        finally:
+            process.kill()
+    assert [job.attempts for job in group.jobs("jobs", "waiting").jobs] == [0, 0]
 
 
 def test_a_program_keeps_its_own_meaning_of_sighup(keyspace: Keyspace) -> None:

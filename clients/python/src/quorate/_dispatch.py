@@ -30,9 +30,11 @@ from ._errors import (
     QuorateError,
     UnauthenticatedError,
 )
+from ._home import AsyncHome, Home
 from ._jobs import (
     DELAY_S_MAX,
     JOBS_MAX,
+    StreamOrder,
     TakenJob,
     error_text,
     is_obstacle,
@@ -44,6 +46,7 @@ from ._jobs import (
 from ._process import this_process
 from ._request import milliseconds
 from ._signals import was_stopped
+from ._worker_log import log
 
 WAIT_MS = 10_000
 """Wait of an idle worker's take."""
@@ -57,6 +60,8 @@ QUEUED_S_MAX = 1.0
 """Time after which a job without a handler is released. A handler may continue after it has finished its own job."""
 CLEANUP_S = 1.0
 """Time in which a handler can end after its time limit or the grace period, before it counts as stuck."""
+BLOCKED_SHARE = 0.5
+"""Share of the time limit for which one job must have blocked the event loop to excuse the others."""
 STUCK_MIN = 16
 """Number of stuck handlers that even a worker with a lower concurrency replaces."""
 FLUSH_S = 4.0
@@ -132,8 +137,8 @@ class Exchange[J: TakenJob]:
 
 
 class Dispatch[J: TakenJob]:
-    """The state of one run. The supervisor is the caller of `run`, which reports errors. `soon` runs a step where the
-    handlers run, and `start` there starts the thread or task of a slot.
+    """The state of one run. The supervisor is the caller of `run`, which reports errors. The handlers run in `home`,
+    and `start` there starts the thread or task of a slot.
     """
 
     def __init__(
@@ -141,10 +146,11 @@ class Dispatch[J: TakenJob]:
         settings: Settings,
         lock: threading.Lock,
         supervisor: Wakeup | AsyncWakeup,
-        soon: Callable[[Callable[[], object]], None],
+        home: Home | AsyncHome,
         start: Callable[[Slot[J]], None],
     ) -> None:
-        self.settings, self.lock, self._supervisor, self._soon, self._start = settings, lock, supervisor, soon, start
+        self.settings, self.lock, self._supervisor, self._start = settings, lock, supervisor, start
+        self._home, self._soon, self._streams = home, home.soon, StreamOrder(settings.streams)
         self.taker, self.reporter, self.clock = Wakeup(), Wakeup(), Wakeup()
         self.process = this_process()
         self.wants_stop, self.signals, self.interruptions = False, 0, 0
@@ -265,6 +271,7 @@ class Dispatch[J: TakenJob]:
     def _queue(self, result: Result[J]) -> Result[J]:
         # The tasks that end in one turn of the event loop share a request.
         self._results.append(result)
+        self._streams.on_result(result.job.stream, result.document["action"])
         self._soon(self._wake_sender)
         return result
 
@@ -338,14 +345,14 @@ class Dispatch[J: TakenJob]:
         ending = {result.job for result in results if result.job._has_result and result.job in self._running}
         free = self.settings.concurrency - len(self._running) - len(self._queued) + len(ending)
         count = 0 if self.is_stopping or self.wants_stop or self.is_stalled else max(0, min(free, JOBS_MAX))
-        take: dict[str, Any] = {"streams": self.settings.streams, "max": count, "take_id": self._lost_take}
+        take: dict[str, Any] = {"max": count, "take_id": self._lost_take}
         if self._lost_take is not None:
             take["repeated"] = True
         elif count:
             take["take_id"] = new_take_id()
         else:
             return {}
-        self._take_is_sent = True
+        take["streams"], self._take_is_sent = self._streams.for_take(), True
         # After a full take, the next one is likely to return at once. Results then wait for the take after it.
         until_idle = self.settings.until_idle
         if count and not results and not self._has_backlog and (self._is_busy or not until_idle):
@@ -486,11 +493,12 @@ class Dispatch[J: TakenJob]:
             self._release(self._queued.popleft()[0])
             self.is_stalled = True
             self.wake_supervisor()
+        blocker = self._home.blocker(self.settings.time_limit_s * BLOCKED_SHARE) if self._running else None
         for job, slot in list(self._running.items()):
             if now >= slot.stuck_at:
                 self._replace(job, slot, now)
             elif slot.stuck_at == math.inf and now >= min(slot.limit_at, self._grace_until):
-                self._interrupt(job, slot, now)
+                self._interrupt(job, slot, blocker, now)
             elif not job._has_result:
                 self._keep_lease(job, now)
         self._staff()
@@ -519,9 +527,12 @@ class Dispatch[J: TakenJob]:
             detail = f"the lease of {job} was not renewed within {lease_s:g} s"
             self.report(job_error("FENCED", detail, "check the nodes with quorate status"), job)
 
-    def _interrupt(self, job: J, slot: Slot[J], now: float) -> None:
+    def _interrupt(self, job: J, slot: Slot[J], blocker: TakenJob | None, now: float) -> None:
         slot.stuck_at = now + CLEANUP_S
-        if now >= slot.limit_at:
+        if now >= slot.limit_at and blocker in (None, job):
+            if blocker is job:
+                # `on_error` needs the event loop.
+                log.error("%r blocks the event loop beyond its time limit, so the worker takes no jobs", job)
             detail = f"the handler has exceeded its time limit of {self.settings.time_limit_s:g} s"
             self.report(job_error("DEADLINE_EXCEEDED", detail, "give its calls timeouts, or raise time_limit_s"), job)
             if job._is_finishing and not job._has_result:

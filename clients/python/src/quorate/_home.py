@@ -4,7 +4,9 @@ import asyncio
 import contextlib
 import contextvars
 import inspect
+import sys
 import threading
+import time
 import traceback
 from collections.abc import Awaitable, Callable
 
@@ -34,9 +36,13 @@ class Home:
         """Runs a step that does not wait. The caller holds the lock."""
         step()
 
+    def blocker(self, for_s: float) -> TakenJob | None:
+        """Returns None, since no thread keeps another from running."""
+        return None
+
     def isolated[T](self, function: Callable[[], T]) -> T:
         """Calls a function in a fresh copy of the context in which the worker was started."""
-        return self._context.copy().run(function)
+        return _fresh(self._context).run(function)
 
     def outcome(self, returned: object, on_mistake: Callable[[InvalidArgumentError], None]) -> None:
         """Checks the value that a handler has returned."""
@@ -49,6 +55,7 @@ class AsyncHome:
     def __init__(self, lock: threading.Lock) -> None:
         self._lock, self._loop, self._context = lock, asyncio.get_running_loop(), contextvars.copy_context()
         self._steps: list[Callable[[], object]] = []
+        self._steps_since = 0.0
 
     @staticmethod
     def check(handler: object) -> None:
@@ -58,10 +65,18 @@ class AsyncHome:
     def soon(self, step: Callable[[], object]) -> None:
         """Runs a step in the event loop, in one turn with all steps that are due. Any thread may call this."""
         if not self._steps:
+            self._steps_since = time.monotonic()
             # A closed loop raises RuntimeError.
             with contextlib.suppress(RuntimeError):
                 self._loop.call_soon_threadsafe(self._run_steps, context=self._context)
         self._steps.append(step)
+
+    def blocker(self, for_s: float) -> TakenJob | None:
+        """Returns the job that runs, if the event loop has made no turn for this time. It needs regular calls."""
+        if not self._steps:
+            self.soon(lambda: None)
+        task = asyncio.current_task(self._loop) if time.monotonic() - self._steps_since >= for_s else None
+        return task.get_context().get(running_job) if task else None
 
     async def isolated[T](self, function: Callable[[], Awaitable[T]]) -> T:
         """Awaits a function in a task of its own, with a fresh copy of the worker's context."""
@@ -69,7 +84,7 @@ class AsyncHome:
         async def call() -> T:
             return await function()
 
-        return await asyncio.Task(call(), context=self._context.copy(), name="quorate-job", eager_start=True)
+        return await asyncio.Task(call(), context=_fresh(self._context), name="quorate-job", eager_start=True)
 
     async def outcome(self, returned: object, on_mistake: Callable[[InvalidArgumentError], None]) -> None:
         """Awaits the value that a handler has returned. A plain function has done its work, but blocks the loop."""
@@ -92,6 +107,14 @@ def job_that_exited(ended: BaseException | None) -> TakenJob | None:
         return None
     owners = (frame.f_locals.get("self") for frame, _ in traceback.walk_tb(ended.__traceback__))
     return next((each.get_context().get(running_job) for each in owners if isinstance(each, asyncio.Handle)), None)
+
+
+def _fresh(context: contextvars.Context) -> contextvars.Context:
+    """Copies a context. Its values stay shared, apart from that of `decimal`, which programs change in place."""
+    copy = context.copy()
+    if hasattr(decimal := sys.modules.get("decimal"), "setcontext") and decimal:
+        copy.run(lambda: decimal.setcontext(decimal.getcontext().copy()))
+    return copy
 
 
 def _check_function(handler: object) -> None:

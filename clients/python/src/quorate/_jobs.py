@@ -180,6 +180,25 @@ class LettersReturned:
     receipt: Receipt
 
 
+class StreamOrder:
+    """The order in which a worker asks its streams. A job can be snoozed or released for ever, so its stream then comes
+    last in the next take.
+    """
+
+    def __init__(self, preferred: Sequence[str]) -> None:
+        self._preferred, self._present, self._has_yielded = preferred, preferred, False
+
+    def on_result(self, stream: str, action: Action) -> None:
+        """Records a result that the worker will send."""
+        if action in ("snooze", "release"):
+            self._present, self._has_yielded = sorted(self._present, key=stream.__eq__), True
+
+    def for_take(self) -> Sequence[str]:
+        """Returns the streams of the next take."""
+        self._present, self._has_yielded = self._present if self._has_yielded else self._preferred, False
+        return self._present
+
+
 def process_name() -> str:
     """Returns the default name of a worker."""
     return f"{socket.gethostname()}-{os.getpid()}"

@@ -1,8 +1,12 @@
 """State that a child of `fork` must not share with its parent."""
 
+import contextlib
 import os
+import sys
 import threading
+import traceback
 from collections.abc import Callable
+from typing import NoReturn
 
 ProcessId = tuple[int, int]
 _forks = 0
@@ -22,6 +26,23 @@ def this_process() -> ProcessId:
     and a server that forks in C may skip Python's hooks.
     """
     return os.getpid(), _forks
+
+
+def end_child(ending: BaseException | None) -> NoReturn:
+    """Ends a child of `fork` with the status that a program would have after this exception. As in `multiprocessing`,
+    the parent's exit handlers do not run.
+    """
+    code = ending.code if isinstance(ending, SystemExit) else ending
+    try:
+        if isinstance(code, BaseException):
+            traceback.print_exception(code)
+        elif not isinstance(code, int | None):
+            print(code, file=sys.stderr)
+        for stream in (sys.stdout, sys.stderr):
+            with contextlib.suppress(AttributeError, OSError, ValueError):
+                stream.flush()
+    finally:
+        os._exit(code & 0xFF if isinstance(code, int) else int(code is not None))
 
 
 class PerProcess[T]:

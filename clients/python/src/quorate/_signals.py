@@ -1,5 +1,10 @@
-"""The signals that stop the workers of the main thread. The program's own handlers still get them."""
+"""The signals that stop the workers of a process. The program's own handlers still get them.
 
+A signal that would have ended the process is only deferred. It takes effect if the program lingers without its workers.
+"""
+
+import _thread
+import asyncio
 import contextlib
 import math
 import os
@@ -8,6 +13,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from types import FrameType
 from typing import Any
 
@@ -15,24 +21,51 @@ HANGUP = getattr(signal, "SIGHUP", None)
 STOPS = [signal.SIGINT, signal.SIGTERM, *([HANGUP] if HANGUP else [])]
 REPEAT_S = 1.0
 """Time within which signals are one request to stop. A launcher passes on a signal that its whole group has got."""
+EXIT_S = 5.0
+"""Time for which a program may linger."""
+LOOK_S = 0.1
+"""Interval at which a deferred signal checks the program."""
 
-_listeners: list[tuple[int, Callable[[], None]]] = []
-"""The function of each worker, with the ID of its process."""
+
+@dataclass(eq=False)
+class _Listener:
+    """One run of a worker."""
+
+    on_signal: Callable[[], None]
+    is_over: Callable[[], bool]
+    pid: int
+    is_in_main: bool
+    task: asyncio.Task[Any] | None
+    has_returned: bool = False
+
+    def has_left_program(self) -> bool:
+        """Returns whether the program runs on although the worker's caller cannot end it: the caller has ended, or a
+        blocked event loop keeps the worker from returning.
+        """
+        if self.task is not None:
+            return self.task.get_loop().is_running() and (self.task.done() or not self.has_returned)
+        threads = (each for each in threading.enumerate() if each.is_alive() and not each.daemon)
+        return not threading.main_thread().is_alive() and any(threads)
+
+
+_listeners: list[_Listener] = []
 _replaced: dict[int, Any] = {}
 _counted_at: dict[int, float] = {}
 _forking = threading.local()
 
 
 @contextlib.contextmanager
-def on_termination(listener: Callable[[], None]) -> Iterator[None]:
-    """Calls `listener` for each request to stop during a `with` block of the main thread."""
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    if not _listeners:
+def on_termination(on_signal: Callable[[], None], is_over: Callable[[], bool]) -> Iterator[None]:
+    """Calls `on_signal` for each request to stop during a `with` block, until the run is over. Only the main thread
+    can install handlers, so other threads hear of signals only while it has such a block too.
+    """
+    task, is_in_main = None, threading.current_thread() is threading.main_thread()
+    with contextlib.suppress(RuntimeError):
+        task = asyncio.current_task()
+    if is_in_main and not any(each.is_in_main for each in _listeners):
         _counted_at.clear()
-    _listeners.append(entry := (os.getpid(), listener))
-    for number in STOPS:
+    _listeners.append(listener := _Listener(on_signal, is_over, os.getpid(), is_in_main, task))
+    for number in STOPS if is_in_main else ():
         present = signal.getsignal(number)
         is_default = present in (signal.SIG_DFL, signal.default_int_handler)
         # A handler that was installed outside Python is None, and could not be restored. A program that handles SIGHUP
@@ -42,8 +75,10 @@ def on_termination(listener: Callable[[], None]) -> Iterator[None]:
     try:
         yield
     finally:
-        _listeners.remove(entry)
-        if not _listeners:
+        listener.has_returned = True
+        _listeners.remove(listener)
+        # After a signal, the workers of other threads still need their grace period.
+        if is_in_main and not any(each.is_in_main or _counted_at for each in _listeners):
             _restore()
 
 
@@ -59,21 +94,39 @@ def _restore() -> None:
             signal.signal(number, _replaced.pop(number))
 
 
+def _running() -> list[_Listener]:
+    return [each for each in _listeners[:] if each.pid == os.getpid() and not each.is_over()]
+
+
+def _deliver_later(number: int, stopped: list[_Listener]) -> None:
+    deliver_at = time.monotonic() + EXIT_S
+    while time.monotonic() < deliver_at:
+        time.sleep(LOOK_S)
+        if _running() or not any(each.is_in_main and each.has_left_program() for each in stopped):
+            deliver_at = time.monotonic() + EXIT_S
+    # A signal that another thread receives would not end a wait of the main thread.
+    if hasattr(signal, "pthread_kill") and (main := threading.main_thread().ident):
+        signal.pthread_kill(main, number)
+    else:
+        signal.raise_signal(number)
+
+
 def _handle(number: int, frame: FrameType | None) -> None:
-    listeners, replaced = [listener for pid, listener in _listeners if pid == os.getpid()], _replaced[number]
+    listeners, replaced, now = _running(), _replaced[number], time.monotonic()
+    if _listeners and now - _counted_at.get(number, -math.inf) < REPEAT_S:
+        return
     if listeners:
-        now = time.monotonic()
-        if now - _counted_at.get(number, -math.inf) < REPEAT_S:
-            return
         is_new = all(now - earlier >= REPEAT_S for earlier in _counted_at.values())
         _counted_at[number] = now
         for listener in listeners if is_new else ():
-            listener()
+            listener.on_signal()
+        if not callable(replaced):
+            # `threading` has locks that the interrupted code may hold.
+            _thread.start_new_thread(_deliver_later, (number, listeners))
     if callable(replaced):
         if not listeners or replaced is not signal.default_int_handler:
             replaced(number, frame)
     elif not listeners:
-        # A later handler of the program has called ours, in a process without a worker.
         signal.signal(number, replaced)
         signal.raise_signal(number)
 

@@ -1,7 +1,7 @@
 """W3C trace context by OpenTelemetry's API. A program that has not imported OpenTelemetry has no traces.
 
 A repeated request must be equal to the first, although its span differs. An automatic idempotency key therefore ends in
-the `traceparent` of its records, and a request under the program's own key gives its records none.
+the trace context of its records, and a request under the program's own key gives its records none.
 """
 
 import base64
@@ -18,7 +18,9 @@ from ._request import AUTOMATIC_KEY_PREFIX, Request, as_json, automatic_key
 
 TRACEPARENT = re.compile(r"00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})")
 APPENDING_PATH = re.compile(r"/v1/keyspaces/[^/]+/(txn|streams/[^/]+/(records/batch|delayed/[^/]+))")
-NAME_BASE64 = base64.b64encode(b"traceparent").decode()
+NAMES_BASE64 = [base64.b64encode(name).decode() for name in (b"traceparent", b"tracestate")]
+STATE_BYTES_MAX = 160
+"""The room that an automatic key has left for a `tracestate`."""
 
 
 def _api() -> Any:
@@ -34,22 +36,32 @@ def trace_header() -> dict[str, str]:
     return {"traceparent": f"00-{span.trace_id:032x}-{span.span_id:016x}-{span.trace_flags:02x}"}
 
 
+def _present_context() -> str:
+    """Returns the current span's `traceparent`, and after a dot the leading entries of its `tracestate`, if any."""
+    if not (parent := trace_header().get("traceparent")):
+        return ""
+    state = _api().get_current_span().get_span_context().trace_state.to_header()
+    state = f"{state},"[: STATE_BYTES_MAX + 1].rpartition(",")[0]
+    return f"{parent}.{state}" if state else parent
+
+
 def with_traced_records[T](request: Request[T]) -> Request[T]:
-    """Gives each record that a request appends or delays the header `traceparent`, unless the record has it."""
+    """Gives each record that a request appends or delays the trace context, unless it has a `traceparent`."""
     if (key := request.idempotency_key or request.automatic_key) is None:
-        parent = trace_header().get("traceparent")
+        carried = _present_context()
     else:
-        parent = key.partition(".")[2] if isinstance(key, str) and key.startswith(AUTOMATIC_KEY_PREFIX) else None
-    if not parent or not request.body or not APPENDING_PATH.fullmatch(request.path):
+        carried = key.partition(".")[2] if isinstance(key, str) and key.startswith(AUTOMATIC_KEY_PREFIX) else ""
+    if not carried or not request.body or not APPENDING_PATH.fullmatch(request.path):
         return request
     document = json.loads(request.body)
     lacking = [each for each in _records(document) if not any(map(_is_parent, each.get("headers") or ()))]
     if not lacking:
         return request
-    header = {"name_base64": NAME_BASE64, "value": parent}
+    named = zip(NAMES_BASE64, carried.split(".", 1), strict=False)
+    headers = [{"name_base64": name, "value": value} for name, value in named]
     for record in lacking:
-        record["headers"] = [*(record.get("headers") or ()), header]
-    return replace(request, body=as_json(document), automatic_key=key or f"{automatic_key()}.{parent}")
+        record["headers"] = [*(record.get("headers") or ()), *headers]
+    return replace(request, body=as_json(document), automatic_key=key or f"{automatic_key()}.{carried}")
 
 
 def _records(document: dict[str, Any]) -> Iterator[dict[str, Any]]:
@@ -61,7 +73,7 @@ def _records(document: dict[str, Any]) -> Iterator[dict[str, Any]]:
 
 
 def _is_parent(header: dict[str, Any]) -> bool:
-    return header.get("name_base64") == NAME_BASE64
+    return header.get("name_base64") == NAMES_BASE64[0]
 
 
 def job_span(job: TakenJob) -> contextlib.AbstractContextManager[object]:
@@ -69,9 +81,10 @@ def job_span(job: TakenJob) -> contextlib.AbstractContextManager[object]:
     if (api := _api()) is None:
         return contextlib.nullcontext()
     parent, links = api.INVALID_SPAN, []
-    if found := TRACEPARENT.fullmatch((dict(job.headers).get("traceparent") or b"").decode("latin-1")):
+    header, state = ((dict(job.headers).get(name) or b"").decode("latin-1") for name in ("traceparent", "tracestate"))
+    if found := TRACEPARENT.fullmatch(header):
         trace_id, span_id, flags = (int(part, 16) for part in found.groups())
-        producer = api.SpanContext(trace_id, span_id, is_remote=True, trace_flags=api.TraceFlags(flags))
+        producer = api.SpanContext(trace_id, span_id, True, api.TraceFlags(flags), api.TraceState.from_header([state]))
         parent, links = api.NonRecordingSpan(producer), [api.Link(producer)]
     attributes = {
         "messaging.system": "quorate",

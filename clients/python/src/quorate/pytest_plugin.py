@@ -8,6 +8,8 @@ from ._async.keyspace import AsyncKeyspace
 from ._sync.keyspace import Keyspace
 from .testing import Server
 
+LOGIN_VARIABLES = ("TOKEN_FILE", "USER", "PASSWORD_FILE", "TLS_CA", "TLS_CERT", "TLS_KEY")
+
 
 @pytest.fixture(scope="session")
 def quorate_server() -> Iterator[Server]:
@@ -17,8 +19,11 @@ def quorate_server() -> Iterator[Server]:
 
 
 @pytest.fixture
-def quorate_keyspace(quorate_server: Server) -> Iterator[Keyspace]:
-    """An empty keyspace for this test only."""
+def quorate_keyspace(quorate_server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[Keyspace]:
+    """An empty keyspace for this test only. Meanwhile a new `Client()` reaches its node, and no real cluster."""
+    monkeypatch.setenv("QUORATE_ENDPOINTS", quorate_server.endpoint)
+    for name in LOGIN_VARIABLES:
+        monkeypatch.delenv(f"QUORATE_{name}", raising=False)
     keyspace = quorate_server.keyspace()
     yield keyspace
     quorate_server.delete(keyspace)

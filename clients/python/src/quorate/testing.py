@@ -1,6 +1,7 @@
 """A throw-away node for the tests of your program, and helpers for its jobs. `quorate.pytest_plugin` has fixtures."""
 
 import contextlib
+import copy
 import json
 import os
 import pathlib
@@ -19,8 +20,9 @@ from ._async.connections import AsyncConnections
 from ._async.jobs import AsyncJob
 from ._async.keyspace import AsyncKeyspace
 from ._async.worker import AsyncWorker
+from ._background import INTERRUPTIONS
 from ._credentials import Credentials
-from ._errors import error
+from ._errors import error, invalid
 from ._home import AsyncHome, Home
 from ._process import this_process
 from ._request import Purpose, Request
@@ -32,6 +34,8 @@ from ._sync.worker import Worker
 from ._transport import unsent
 
 START_S_MAX = 30.0
+ENDLESS_BACKOFF_S = 24 * 3600
+"""A backoff that outlasts a test on any machine."""
 
 
 class Server:
@@ -65,6 +69,70 @@ class Server:
         client._connections = _Unpooled()
         return client.keyspace(keyspace.name)
 
+    def run_until_idle(self, *works: tuple[Worker, Callable[[Job], object]]) -> list[BaseException]:
+        """Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other.
+        Returns the errors of the jobs, but raises a handler's failed assertion. A failed job waits for `skip_waits`,
+        whatever its backoff.
+        """
+        attempts, errors, seen = list[Job](), list[BaseException](), -1
+        while seen < (seen := len(attempts)):
+            for worker, handler in works:
+                Home.check(handler)
+
+                def handle(job: Job, handler: Callable[[Job], object] = handler) -> object:
+                    attempts.append(job)
+                    return handler(job)
+
+                with self._observed(worker, errors) as observed:
+                    observed.run(handle, signals=False, until_idle=True)
+        return errors
+
+    async def async_run_until_idle(
+        self,
+        *works: tuple[AsyncWorker, Callable[[AsyncJob], Awaitable[object]]],
+    ) -> list[BaseException]:
+        """Like `run_until_idle`, for asyncio."""
+        attempts, errors, seen = list[AsyncJob](), list[BaseException](), -1
+        while seen < (seen := len(attempts)):
+            for worker, handler in works:
+                AsyncHome.check(handler)
+
+                def handle(
+                    job: AsyncJob, handler: Callable[[AsyncJob], Awaitable[object]] = handler
+                ) -> Awaitable[object]:
+                    attempts.append(job)
+                    return handler(job)
+
+                with self._observed(worker, errors) as observed:
+                    await observed.run(handle, signals=False, until_idle=True)
+        return errors
+
+    @contextlib.contextmanager
+    def _observed[W: (Worker, AsyncWorker)](self, worker: W, errors: list[BaseException]) -> Iterator[W]:
+        """Gives a copy of the worker that notes its errors. The copy shares the runs, so `worker.stop` reaches it."""
+        if set(worker.group.keyspace.client.endpoints) != set(self.client.endpoints):
+            raise invalid(
+                "the worker's client is not for this test server", "create the worker from the test's keyspace"
+            )
+
+        def note(failure: BaseException, job: Any) -> None:
+            if job is not None:
+                errors.append(failure)
+            worker._on_error(failure, job)
+
+        observed = copy.copy(worker)
+        observed._on_error, observed._backoff = note, lambda attempt: ENDLESS_BACKOFF_S
+        yield observed
+        for failure in filter(_is_verdict, errors):
+            raise failure
+
+    def skip_waits(self, keyspace: Keyspace | AsyncKeyspace) -> int:
+        """Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are
+        then ready. Schedules keep their times: `run_schedule` appends their records.
+        """
+        # The given client could be that of a production cluster.
+        return _skip_waits(self.client.keyspace(keyspace.name))
+
     def delete(self, keyspace: Keyspace) -> None:
         """Deletes a keyspace with its data."""
         self.client.call(Request("DELETE", keyspace.path, lambda answer: None, changes=True))
@@ -89,57 +157,14 @@ class _Unpooled(AsyncConnections):
         await super().give_back(purpose, used, reusable=False)
 
 
-def run_until_idle(*works: tuple[Worker, Callable[[Job], object]]) -> list[BaseException]:
-    """Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other.
-    Returns the exceptions of the handlers.
-    """
-    attempts, raised, seen = list[Job](), list[BaseException](), -1
-    while seen < (seen := len(attempts)):
-        for worker, handler in works:
-            Home.check(handler)
-
-            def handle(job: Job, handler: Callable[[Job], object] = handler) -> object:
-                with _noting(job, attempts, raised):
-                    return handler(job)
-
-            worker.run(handle, signals=False, until_idle=True)
-    return raised
+def _is_verdict(failure: BaseException) -> bool:
+    """Returns whether an error is meant for the test runner. Pytest's own errors are no `Exception`."""
+    if isinstance(failure, BaseExceptionGroup):
+        return any(map(_is_verdict, failure.exceptions))
+    return isinstance(failure, AssertionError) or not isinstance(failure, (Exception, *INTERRUPTIONS))
 
 
-async def async_run_until_idle(
-    *works: tuple[AsyncWorker, Callable[[AsyncJob], Awaitable[object]]],
-) -> list[BaseException]:
-    """Like `run_until_idle`, for asyncio."""
-    attempts, raised, seen = list[AsyncJob](), list[BaseException](), -1
-    while seen < (seen := len(attempts)):
-        for worker, handler in works:
-            AsyncHome.check(handler)
-
-            async def handle(job: AsyncJob, handler: Callable[[AsyncJob], Awaitable[object]] = handler) -> object:
-                with _noting(job, attempts, raised):
-                    return await handler(job)
-
-            await worker.run(handle, signals=False, until_idle=True)
-    return raised
-
-
-@contextlib.contextmanager
-def _noting[J](job: J, attempts: list[J], raised: list[BaseException]) -> Iterator[None]:
-    attempts.append(job)
-    try:
-        yield
-    except (Exception, SystemExit) as failure:
-        raised.append(failure)
-        raise
-
-
-def skip_waits(keyspace: Keyspace | AsyncKeyspace) -> int:
-    """Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are
-    then ready. Schedules keep their times: `run_schedule` appends their records.
-    """
-    if isinstance(keyspace, AsyncKeyspace):
-        with Client(keyspace.client.endpoints, credentials=Credentials()) as client:
-            return skip_waits(client.keyspace(keyspace.name))
+def _skip_waits(keyspace: Keyspace) -> int:
     skipped, deadline = 0, keyspace.client.deadline(START_S_MAX)
     for stream in [keyspace.stream(each.name) for each in keyspace.streams()]:
         moved = [each.id for each in list(stream.delayed()) if stream.move_delayed(each.id, delay_s=0).found]
@@ -161,8 +186,12 @@ def skip_waits(keyspace: Keyspace | AsyncKeyspace) -> int:
 def _launch(program: str, directory: pathlib.Path, cleanup: contextlib.ExitStack) -> str:
     command = [program, "server", f"--data-dir={directory / 'data'}", f"--cluster-id={secrets.token_hex(16)}"]
     command += ["--http=127.0.0.1:0", "--log=warn", "--ready-json", "--exit-on-stdin-close"]
+    # The node must not export its spans to the collector of the program's environment.
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("OTEL_")}
     with open(directory / "node.log", "wb") as log:
-        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)  # noqa: S603
+        process = subprocess.Popen(  # noqa: S603
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=environment
+        )
     cleanup.enter_context(process)
     cleanup.callback(process.kill)
     limit = threading.Timer(START_S_MAX, process.kill)

@@ -16,7 +16,7 @@ from .._dispatch import Dispatch, Settings, Slot
 from .._errors import at_least, flag, whole, wrong_type
 from .._home import AsyncHome, job_that_exited, running_job
 from .._jobs import process_name, stream_names
-from .._process import this_process
+from .._process import end_child, this_process
 from .._request import milliseconds
 from .._signals import on_termination
 from .._trace import job_span
@@ -67,8 +67,8 @@ class AsyncWorker:
         exception or `sys.exit` fails the attempt. With `until_idle`, the run also ends once no job is ready and no
         handler runs.
 
-        In the main thread, SIGINT, SIGTERM and SIGHUP stop the worker, unless `signals` is False. So does a
-        cancellation. A second cancellation, or a further signal after a second, ends the grace period.
+        SIGINT, SIGTERM and SIGHUP stop the worker, unless `signals` is False, or no worker runs in the main thread.
+        So does a cancellation. A second cancellation, or a further signal after a second, ends the grace period.
 
         The worker outlasts outages. It stops and raises an error if a request cannot succeed, for example without the
         stream or a permission. A handler that ignores its time limit is replaced. With more such handlers than
@@ -81,7 +81,8 @@ class AsyncWorker:
         self._runs.append(run := AsyncRun(self, settings, handler))
         try:
             run.dispatch.wants_stop |= self._is_stopped
-            with on_termination(run.on_signal) if flag("signals", signals) else contextlib.nullcontext():
+            listening = on_termination(run.on_signal, lambda: run.dispatch.is_over)
+            with listening if flag("signals", signals) else contextlib.nullcontext():
                 await run.supervise()
         finally:
             self._runs.remove(run)
@@ -105,7 +106,7 @@ class AsyncRun:
     ) -> None:
         self._worker, self._handler, lock = worker, handler, threading.Lock()
         self._home, self._supervisor = AsyncHome(lock), AsyncWakeup()
-        self.dispatch = Dispatch[AsyncJob](settings, lock, self._supervisor, self._home.soon, self._start)
+        self.dispatch = Dispatch[AsyncJob](settings, lock, self._supervisor, self._home, self._start)
 
     def on_signal(self) -> None:
         """Stops the worker. A signal handler must not take the lock."""
@@ -200,14 +201,17 @@ class AsyncRun:
         try:
             with job_span(job):
                 await self._home.outcome(self._handler(job), self._abort)
-        except (Exception, SystemExit) as failure:
+        except BaseException as failure:
+            if self._is_in_child:
+                end_child(failure)
             # After a signal, the exit may come from the program's own handler of that signal.
-            if self._is_in_child or (isinstance(failure, SystemExit) and self.dispatch.signals):
+            is_own_exit = isinstance(failure, SystemExit) and not self.dispatch.signals
+            if isinstance(failure, (*INTERRUPTIONS, GeneratorExit)) and not is_own_exit:
                 raise
             self._report(failure, job)
             return failure
         if self._is_in_child:
-            raise SystemExit
+            end_child(None)
         return None
 
     def _abort(self, mistake: Exception) -> None:

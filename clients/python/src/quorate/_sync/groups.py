@@ -56,7 +56,8 @@ class Group:
         backoff: Callable[[int], float] | None = None,
         on_error: Callable[[BaseException, Job | None], object] | None = None,
     ) -> Worker:
-        """Returns a worker for the jobs of these streams, which prefers the earlier streams. This sends no request.
+        """Returns a worker for the jobs of these streams, and sends no request. The worker prefers the earlier streams,
+        but asks a stream last after a snooze or a release of its job.
 
         The worker renews each lease after a third of `lease_s`, and fails a job after `time_limit_s`. A stop waits for
         the handlers for `grace_s`. `member` is the name in lists of jobs, by default the host and the process.
