@@ -1,7 +1,7 @@
 // One run of a worker. It has at most two requests in flight: a take with results, and results alone.
 
 import type { Channel } from './channel.js';
-import { aborted, notApplied, QuorateError } from './errors.js';
+import { aborted, amended, notApplied, QuorateError } from './errors.js';
 import { HeldJob, type Holder } from './held.js';
 import { onTermination, presentContext } from './host.js';
 import { describe, type Job } from './job.js';
@@ -9,7 +9,7 @@ import { Outbox, type Parcel } from './outbox.js';
 import { ATTEMPT_MS, ATTEMPT_MS_MIN, backoffMs } from './policy.js';
 import type { CallOptions } from './request.js';
 import { Scope, sleep } from './scope.js';
-import { standBy, startStandby } from './standby.js';
+import { standBy, standByTake, startStandby } from './standby.js';
 import { inJobSpan } from './trace.js';
 import {
   type Effect,
@@ -17,6 +17,7 @@ import {
   JOBS_MAX,
   type JobResult,
   type Member,
+  StreamOrder,
   type Take,
   takeId,
   type WireWork,
@@ -37,6 +38,11 @@ const FLUSH_MS = 4000;
 /** Number of stuck handlers that ends a worker with a lower concurrency. They hold memory that only an exit frees. */
 const STUCK_MIN = 16;
 
+function unconfirmed(): QuorateError {
+  const detail = 'the worker has stopped before a node confirmed the result';
+  return notApplied('CANCELLED', detail, 'none: an unfinished job runs again after its lease');
+}
+
 export class Dispatcher implements Holder {
   readonly member: Member;
   isSignalled = false;
@@ -44,6 +50,9 @@ export class Dispatcher implements Holder {
   readonly #inContext = presentContext();
   /** Ends with a second signal, and ends the grace period. */
   readonly #hurry = new Scope();
+  /** Ends when a stop makes no more requests. */
+  readonly #sending = new Scope();
+  readonly #streams: StreamOrder;
   /** Jobs that wait for the return of a handler whose own job already has its result. */
   readonly #ready = new Set<HeldJob>();
   readonly #running = new Set<HeldJob>();
@@ -57,12 +66,13 @@ export class Dispatcher implements Holder {
   constructor(
     channel: Channel,
     group: string,
-    private readonly streams: readonly string[],
+    streams: readonly string[],
     private readonly handler: Handler,
     readonly settings: Settings,
     readonly stop: Scope,
   ) {
     const { member: name, leaseMs } = settings;
+    this.#streams = new StreamOrder(streams);
     // A silent node must leave time for another node.
     this.member = { channel, group, name, leaseMs, attemptMs: Math.min(ATTEMPT_MS, leaseMs / 4 + ATTEMPT_MS_MIN) };
   }
@@ -82,24 +92,26 @@ export class Dispatcher implements Holder {
     await this.stop.ended();
 
     const grace = new Scope(open, this.#hurry).limit(this.settings.graceMs);
-    this.#outbox.until = performance.now() + this.settings.graceMs + FLUSH_MS;
-    this.#hurry.onEnd(() => (this.#outbox.until = performance.now() + FLUSH_MS));
-    grace.onEnd(() => this.#wake());
+    grace.onEnd(() => {
+      this.#sending.limit(FLUSH_MS, unconfirmed);
+      this.#wake();
+    });
     // A waiting take of this worker must not get the released jobs.
     await taking;
     for (const held of this.#ready) held.release();
     this.#ready.clear();
     await this.#until(() => this.#running.size === 0 || grace.aborted);
-    grace.end();
     const stopped = notApplied('CANCELLED', 'the worker has stopped', 'stop the work on this job, which runs again');
     for (const held of [...this.#running, ...this.#stuck]) held.release(stopped);
     await this.#until(() => this.#outbox.size === 0);
     open.end();
+    this.#sending.end(unconfirmed());
     restoreSignals?.();
     if (this.#failure) throw this.#failure;
   }
 
   post(job: Job, result: JobResult): Promise<Effect> {
+    this.#streams.onResult(job, result);
     const effect = this.#outbox.add(job, result);
     this.#wake();
     return effect;
@@ -118,10 +130,12 @@ export class Dispatcher implements Holder {
   }
 
   async #takeJobs(): Promise<void> {
-    const { stop, streams } = this;
+    const { stop, member } = this;
     const { untilIdle, leaseMs } = this.settings;
     const longestMs = Math.ceil(Math.max(WAIT_MS.min, untilIdle ? 0 : Math.min(WAIT_MS.max, leaseMs / 6)));
     let [id, isRepeated, takenAt, sentAt] = [takeId(), false, 0, 0];
+    /** Ends the standby thread's watch of the present take, and returns whether that thread has given its jobs up. */
+    let endWatch: (() => boolean) | undefined;
     const interrupt = new Scope();
     stop.onEnd(() => interrupt.limit(sentAt + INTERRUPT_MS - performance.now(), () => {}));
     for (let failures = 0; !stop.aborted;) {
@@ -140,7 +154,9 @@ export class Dispatcher implements Holder {
       sentAt = performance.now();
       const isIdle = this.#running.size + this.#ready.size === 0 && this.#outbox.size === batch.length;
       const isLast = untilIdle && isIdle && !isRepeated;
-      const take = { streams, max, waitMs: batch.length > 0 || isLast ? 0 : longestMs, id, isRepeated };
+      const waitMs = batch.length > 0 || isLast ? 0 : longestMs;
+      const take = { streams: this.#streams.next(), max, waitMs, id, isRepeated };
+      endWatch ??= standByTake(member, take);
       if (!isRepeated) takenAt = sentAt;
       this.#isTakingNow = take.waitMs === 0;
       const answer = await this.#request(take, batch, { signal: interrupt.signal });
@@ -151,7 +167,8 @@ export class Dispatcher implements Holder {
         pauseMs = PAUSE_MS + backoffMs(++failures);
       } else {
         [id, isRepeated, failures] = [takeId(), false, 0];
-        this.#accept(answer, takenAt);
+        this.#accept(answer, takenAt, endWatch());
+        endWatch = undefined;
         if (isLast && answer.jobs.length === 0) stop.end();
         if (answer.jobs.length === 0 && performance.now() - sentAt < take.waitMs / 2) pauseMs = PAUSE_MS;
       }
@@ -162,23 +179,27 @@ export class Dispatcher implements Holder {
     interrupt.end();
     this.#isTakingNow = false;
     this.#wake();
-    if (!isRepeated) return;
-    const answer = await this.#request({ streams, max: 0, waitMs: 0, id, isRepeated }, [], { timeoutMs: RECOVERY_MS });
-    if (!(answer instanceof QuorateError)) this.#accept(answer, takenAt);
+    if (isRepeated) {
+      const take = { streams: this.#streams.preferred, max: 0, waitMs: 0, id, isRepeated };
+      const answer = await this.#request(take, [], { timeoutMs: RECOVERY_MS, signal: this.#sending.signal });
+      if (!(answer instanceof QuorateError)) this.#accept(answer, takenAt, true);
+    }
+    endWatch?.();
   }
 
   /** Sends the results that no take carries soon. */
   #sendResults(): void {
     if (this.#isSending || !this.#hasStrandedResults) return;
     this.#isSending = true;
+    const sending = this.#sending;
     const send = async () => {
       // A take that the same event causes carries the results instead.
       await sleep(0);
       for (let failures = 0; this.#hasStrandedResults;) {
-        const answer = await this.#request(undefined, this.#outbox.drain(), {});
-        if (answer instanceof QuorateError && !isOutage(answer)) this.#abort(answer);
+        const answer = await this.#request(undefined, this.#outbox.drain(), { signal: sending.signal });
+        if (answer instanceof QuorateError && !isOutage(answer) && !sending.aborted) this.#abort(answer);
         this.#wake();
-        if (answer instanceof QuorateError && isOutage(answer)) await sleep(PAUSE_MS + backoffMs(++failures));
+        if (isOutage(answer)) await sleep(PAUSE_MS + backoffMs(++failures), sending);
         else failures = 0;
       }
       this.#isSending = false;
@@ -199,20 +220,23 @@ export class Dispatcher implements Holder {
       const detail = 'a response to a worker cannot be decoded';
       const error =
         cause instanceof QuorateError ? cause : notApplied('UNSUPPORTED_VERSION', detail, 'check the nodes');
+      if (this.#sending.aborted)
+        this.#outbox.fail(batch, amended(aborted(this.#sending), { applied: 'unknown' }), true);
       // The results may succeed without the take.
-      this.#outbox.fail(batch, error, !take && !isOutage(error));
+      else this.#outbox.fail(batch, error, !take && !isOutage(error));
       if (isOutage(error) && !options.signal?.aborted) this.report(error);
       return error;
     }
   }
 
-  #accept({ jobs, removed }: WireWork, takenAt: number): void {
+  #accept({ jobs, removed }: WireWork, takenAt: number, isGivenUp: boolean): void {
     const taken = jobs.map((wire) => new HeldJob(this, wire, takenAt));
     const tokens = taken.map(({ job }) => job);
     const endStandby = standBy(this.member, tokens, this.settings.timeLimitMs);
     for (const [at, held] of taken.entries()) {
       held.endStandby = () => endStandby(at);
-      this.#ready.add(held);
+      if (isGivenUp) held.release();
+      else this.#ready.add(held);
     }
     if (removed > 0) {
       const detail = `retention has removed ${removed} unfinished jobs`;

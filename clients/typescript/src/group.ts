@@ -127,7 +127,10 @@ export class Group {
     this.#path = `/groups/${segment(name)}`;
   }
 
-  /** Returns a worker. A later stream gives jobs only if the earlier streams have too few. */
+  /**
+   * Returns a worker. A later stream gives jobs only if the earlier streams have too few, or have just had a job
+   * snoozed or released.
+   */
   worker(streams: string | readonly string[]): Worker {
     return new Worker(this.channel, this.name, streams);
   }

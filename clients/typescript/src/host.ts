@@ -7,7 +7,7 @@ const STOPS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 /** Signals within this time are one request to stop. A launcher passes on a signal that its whole group has got. */
 const REPEAT_MS = 1000;
 /** Time in which a program without a listener of its own can end after its workers, before their signal ends it. */
-const EXIT_MS = 1000;
+const EXIT_MS = 5000;
 
 type Modules = { 'node:async_hooks': typeof asyncHooks; 'node:worker_threads': typeof workerThreads };
 

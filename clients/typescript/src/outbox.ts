@@ -15,9 +15,6 @@ export class Outbox {
   /** The jobs with a result in a request. A late renewal must not overtake the job's next result, nor follow it. */
   readonly #sent = new Set<Job>();
 
-  /** The time after which no result is repeated. Only a stop sets it: a job's token decides, and not its lease. */
-  until = Infinity;
-
   /** The number of results without an answer. */
   get size(): number {
     return this.#queued.length + this.#sent.size;
@@ -51,12 +48,12 @@ export class Outbox {
     }
   }
 
-  /** Queues the results of a failed request again, unless the error is final or the time is over. */
+  /** Queues the results of a failed request again, unless the error is final. A job's token decides, not its lease. */
   fail(batch: Parcel[], error: unknown, isFinal: boolean): void {
-    const [now, again] = [performance.now(), [] as Parcel[]];
+    const again: Parcel[] = [];
     for (const parcel of batch) {
       this.#sent.delete(parcel.job);
-      if (isFinal || now >= this.until) parcel.reject(error);
+      if (isFinal) parcel.reject(error);
       else again.push(parcel);
     }
     this.#queued = [...again, ...this.#queued];

@@ -5,9 +5,10 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { stripVTControlCharacters } from 'node:util';
 import { Client, type Contract } from './client.js';
 import { randomHex } from './encoding.js';
-import { notApplied } from './errors.js';
+import { invalid, notApplied } from './errors.js';
 import type { Job } from './job.js';
 import type { Keyspace } from './keyspace.js';
 import { decodeProblem } from './request.js';
@@ -16,13 +17,23 @@ import type { Handler, Worker, WorkerOptions } from './worker.js';
 
 const START_MS_MAX = 30_000;
 const LOOK_MS = 20;
+/** A backoff that outlasts a test on any machine. */
+const ENDLESS_BACKOFF_MS = 24 * 3_600_000;
 const LOG_CHARACTERS_MAX = 4000;
+
+type Work = [Worker, Handler, WorkerOptions?];
 
 export interface TestServer {
   readonly endpoint: string;
   readonly client: Client;
   /** Runs a test in a new keyspace, and then deletes the keyspace. */
   withKeyspace<T>(test: (keyspace: Keyspace) => T | Promise<T>, contract?: Contract): Promise<T>;
+  /**
+   * Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other. Returns
+   * the errors of the jobs, but throws a handler's failed assertion. A failed job waits for `skipWaits`, whatever its
+   * backoff.
+   */
+  runUntilIdle(...works: Work[]): Promise<unknown[]>;
   /**
    * Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
    * ready. Schedules keep their times: `runSchedule` appends their records.
@@ -36,7 +47,9 @@ export interface TestServer {
 export async function startServer(binary = process.env.QUORATE_BINARY || 'quorate'): Promise<TestServer> {
   const directory = await mkdtemp(join(tmpdir(), 'quorate-'));
   const flags = ['--http', '127.0.0.1:0', '--ready-json', '--exit-on-stdin-close', '--log', 'warn'];
-  const node = spawn(binary, ['server', '--data-dir', directory, '--cluster-id', randomHex(16), ...flags]);
+  // The node must not export its spans to the collector of the program's environment.
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('OTEL_')));
+  const node = spawn(binary, ['server', '--data-dir', directory, '--cluster-id', randomHex(16), ...flags], { env });
   let log = '';
   const record = (text: unknown) => {
     log = `${log}${text}`.slice(-LOG_CHARACTERS_MAX);
@@ -76,8 +89,14 @@ export async function startServer(binary = process.env.QUORATE_BINARY || 'quorat
         await client.deleteKeyspace(keyspace.name);
       }
     },
-    async skipWaits(keyspace) {
-      return (await skipDelays(keyspace, await streamNames(endpoint, keyspace.name))) + (await skipBackoffs(keyspace));
+    async runUntilIdle(...works) {
+      if (works.every(([worker]) => worker.endpoints.every((each) => each === endpoint))) return runUntilIdle(works);
+      throw invalid("the worker's client is not for this test server", "create the worker from the test's keyspace");
+    },
+    async skipWaits({ name }) {
+      // The given client could be that of a production cluster.
+      const keyspace = client.keyspace(name);
+      return (await skipDelays(keyspace, await streamNames(endpoint, name))) + (await skipBackoffs(keyspace));
     },
     close() {
       client.close();
@@ -86,11 +105,7 @@ export async function startServer(binary = process.env.QUORATE_BINARY || 'quorat
   };
 }
 
-/**
- * Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other. Returns the
- * errors of the jobs.
- */
-export async function runUntilIdle(...works: [Worker, Handler, WorkerOptions?][]): Promise<unknown[]> {
+async function runUntilIdle(works: Work[]): Promise<unknown[]> {
   const errors: unknown[] = [];
   for (let hasWorked = true; hasWorked;) {
     hasWorked = false;
@@ -103,10 +118,19 @@ export async function runUntilIdle(...works: [Worker, Handler, WorkerOptions?][]
         if (job) errors.push(error);
         options?.onError?.(error, job);
       };
-      await worker.run(handle, { ...options, onError, signals: false, untilIdle: true });
+      const backoff = () => ENDLESS_BACKOFF_MS;
+      await worker.run(handle, { ...options, onError, backoff, signals: false, untilIdle: true });
+      for (const error of errors) if (isAssertion(error)) throw error;
     }
   }
   return errors;
+}
+
+/** Knows the errors of `node:assert`, Chai, Vitest, Jest and Deno. Bun's `expect` marks only the message. */
+function isAssertion(error: unknown): boolean {
+  const { name, matcherResult, message } = Object(error);
+  const isOfExpect = typeof message === 'string' && stripVTControlCharacters(message).startsWith('expect(');
+  return name === 'AssertionError' || matcherResult !== undefined || isOfExpect;
 }
 
 async function streamNames(endpoint: string, name: string, after = ''): Promise<string[]> {

@@ -1,7 +1,7 @@
 // W3C trace context by OpenTelemetry's API, which the program passes to its client.
 //
 // A repeated request must be equal to the first, although its span differs. An automatic idempotency key therefore ends
-// in the `traceparent` of its records, and a request under the program's own key gives its records none.
+// in the trace context of its records, and a request under the program's own key gives its records none.
 
 import { toBase64, toText } from './encoding.js';
 import { invalid } from './errors.js';
@@ -14,6 +14,7 @@ interface SpanContext {
   traceId: string;
   spanId: string;
   traceFlags: number;
+  traceState?: { serialize(): string };
 }
 
 interface Span {
@@ -23,6 +24,7 @@ interface Span {
 
 /** The part of the module `@opentelemetry/api` that the client uses. */
 export interface OpenTelemetry {
+  createTraceState(header?: string): { serialize(): string };
   context: { active(): object; with(context: object, code: () => unknown): unknown };
   trace: {
     getTracer(name: string): { startSpan(name: string, options?: object, context?: object): Span };
@@ -34,6 +36,8 @@ export interface OpenTelemetry {
 
 const TRACEPARENT = /^00-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-([0-9a-f]{2})$/;
 const APPENDING_PATH = /^\/(txn|streams\/[^/]+\/(records\/batch|delayed\/[^/]+))$/;
+/** The room that an automatic key has left for a `tracestate`. */
+const STATE_BYTES_MAX = 160;
 /** The values of OpenTelemetry's `SpanKind.CONSUMER` and `SpanStatusCode.ERROR`. */
 const [CONSUMER, ERROR] = [4, 2];
 
@@ -48,20 +52,31 @@ export interface Traced {
   keySuffix: string;
 }
 
-/** Gives a request, and each record that it appends or delays, the header `traceparent`. A record keeps its own. */
+/**
+ * Gives a request, and each record that it appends or delays, the header `traceparent`. A record keeps its own, or else
+ * gets the `tracestate` too.
+ */
 export function traced(api: OpenTelemetry | undefined, request: Request, key: string | undefined): Traced {
   // A worker's requests and renewals serve many spans.
-  const present = api && !request.exempt ? presentParent(api) : undefined;
-  if (present) request = { ...request, headers: { ...request.headers, traceparent: present } };
-  const parent = key === undefined ? present : key.startsWith(AUTOMATIC_KEY_PREFIX) && key.split('.')[1];
-  const body = parent && APPENDING_PATH.test(request.path) && withParent(request.body, parent);
-  return body ? { request: { ...request, body }, keySuffix: `.${parent}` } : { request, keySuffix: '' };
+  const present = api && !request.exempt ? presentHeaders(api) : [];
+  if (present[0]) request = { ...request, headers: { ...request.headers, traceparent: present[0] } };
+  const values = key === undefined ? present : headersOfKey(key);
+  const body = values.length > 0 && APPENDING_PATH.test(request.path) && withHeaders(request.body, values);
+  return body ? { request: { ...request, body }, keySuffix: `.${values.join('.')}` } : { request, keySuffix: '' };
 }
 
-function presentParent({ context, trace }: OpenTelemetry): string | undefined {
+function headersOfKey(key: string): string[] {
+  const [, parent = '', ...state] = key.startsWith(AUTOMATIC_KEY_PREFIX) ? key.split('.') : [];
+  return [parent, state.join('.')].filter(Boolean);
+}
+
+/** Returns the current span's `traceparent`, and the leading entries of its `tracestate`, if any. */
+function presentHeaders({ context, trace }: OpenTelemetry): string[] {
   const span = trace.getSpanContext(context.active());
   const text = span && `00-${span.traceId}-${span.spanId}-${span.traceFlags.toString(16).padStart(2, '0')}`;
-  return text && TRACEPARENT.test(text) ? text : undefined;
+  if (!text || !TRACEPARENT.test(text)) return [];
+  const state = `${span.traceState?.serialize() ?? ''},`;
+  return [text, state.slice(0, Math.max(0, state.lastIndexOf(',', STATE_BYTES_MAX)))].filter(Boolean);
 }
 
 type WireRecord = { headers?: { name_base64?: string; value?: string }[] };
@@ -69,7 +84,7 @@ type Part = { append?: WireRecord; put_delayed?: Part; record?: WireRecord };
 type Document = Part & { records?: WireRecord[]; then?: Part[]; else?: Part[] };
 
 /** Returns undefined if no record lacks the header. */
-function withParent(body: Request['body'], value: string): string | undefined {
+function withHeaders(body: Request['body'], values: string[]): string | undefined {
   if (typeof body !== 'string') return undefined;
   // Numbers keep their text, since an offset may exceed a double.
   const exactly = (_: string, field: unknown, place?: { source?: string }) =>
@@ -77,20 +92,22 @@ function withParent(body: Request['body'], value: string): string | undefined {
   const document: Document = JSON.parse(body, exactly);
   const parts = [document, ...(document.then ?? []), ...(document.else ?? [])];
   const records = parts.flatMap((part) => part.append ?? (part.put_delayed ?? part).record ?? []);
-  const name = toBase64('traceparent');
+  const names = ['traceparent', 'tracestate'].map((name) => toBase64(name));
+  const added = values.map((value, at) => ({ name_base64: names[at], value }));
   const lacking = [...(document.records ?? []), ...records].filter(
-    ({ headers }) => !headers?.some((header) => header.name_base64 === name),
+    ({ headers }) => !headers?.some((header) => header.name_base64 === names[0]),
   );
-  for (const record of lacking) record.headers = [...(record.headers ?? []), { name_base64: name, value }];
+  for (const record of lacking) record.headers = [...(record.headers ?? []), ...added];
   return lacking.length > 0 ? JSON.stringify(document) : undefined;
 }
 
 /** Runs a handler in a span, which is a child of the producer's span and links to it, or else begins a trace. */
 export function inJobSpan(api: OpenTelemetry | undefined, job: Job, handler: (job: Job) => unknown): unknown {
   if (!api) return handler(job);
-  const header = job.headers.findLast(([name]) => name === 'traceparent')?.[1];
-  const [found, traceId = '', spanId = '', flags = ''] = (header && TRACEPARENT.exec(toText(header))) ?? [];
-  const producer = { traceId, spanId, traceFlags: Number.parseInt(flags, 16), isRemote: true };
+  const header = (wanted: string) => toText(job.headers.findLast(([name]) => name === wanted)?.[1] ?? new Uint8Array());
+  const [found, traceId = '', spanId = '', flags = ''] = TRACEPARENT.exec(header('traceparent')) ?? [];
+  const traceState = api.createTraceState(header('tracestate'));
+  const producer = { traceId, spanId, traceFlags: Number.parseInt(flags, 16), traceState, isRemote: true };
   const parent = found ? api.trace.setSpanContext(api.context.active(), producer) : api.context.active();
   const attributes = {
     'messaging.system': 'quorate',

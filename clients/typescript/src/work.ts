@@ -112,6 +112,29 @@ export async function undoTake(taker: Member, take: Take): Promise<void> {
   if (results.length > 0) await work(member, undefined, results, options);
 }
 
+/**
+ * The order in which a worker asks its streams. A job can be snoozed or released for ever, so its stream then comes last
+ * in the next take.
+ */
+export class StreamOrder {
+  #present: readonly string[] = [];
+  #hasYielded = false;
+
+  constructor(readonly preferred: readonly string[]) {}
+
+  onResult({ stream }: JobName, { action }: JobResult): void {
+    if (action !== 'snooze' && action !== 'release') return;
+    this.#present = [...this.#present.filter((name) => name !== stream), stream];
+    this.#hasYielded = true;
+  }
+
+  next(): readonly string[] {
+    if (!this.#hasYielded) this.#present = this.preferred;
+    this.#hasYielded = false;
+    return this.#present;
+  }
+}
+
 /** Returns whether the same request may succeed later. */
 export function isOutage(error: unknown): boolean {
   return isTemporary(error) || hasCode(error, 'NO_SPACE', 'QUOTA_EXCEEDED');

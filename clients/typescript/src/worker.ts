@@ -55,6 +55,11 @@ export class Worker {
     this.#streams = streamList(streams);
   }
 
+  /** The nodes that the worker's client knows. */
+  get endpoints(): string[] {
+    return this.channel.transport.nodes.endpoints;
+  }
+
   /**
    * Runs the handler for each job until the worker is stopped, and outlasts outages. It fails after a permanent error,
    * such as an unknown stream, a missing permission or an ordered group.

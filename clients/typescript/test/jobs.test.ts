@@ -2,13 +2,20 @@
 
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { execFile, spawnSync } from 'node:child_process';
+import { channel } from 'node:diagnostics_channel';
 import { once } from 'node:events';
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { after, test } from 'node:test';
+import { promisify } from 'node:util';
 import { Client, type Group, hasCode, type Job, type Keyspace, txn } from 'quorate';
-import { runUntilIdle, startServer } from 'quorate/testing';
+import { startServer } from 'quorate/testing';
 
 const server = await startServer();
-after(() => server.close());
+const directory = await mkdtemp(join(tmpdir(), 'quorate-'));
+after(() => Promise.all([server.close(), rm(directory, { recursive: true })]));
 /** No lease or backoff ends during a test, even on a busy machine. */
 const LONG_MS = 600_000;
 
@@ -263,8 +270,8 @@ check('a test runs workers that feed each other, and skips their waits', [], asy
   const mail = (job: Job) =>
     job.text === 'now' && job.attempt === 1 ? Promise.reject('no route') : sent.push(job.text);
   const run = () =>
-    runUntilIdle(
-      [mailers.worker('s'), mail],
+    server.runUntilIdle(
+      [mailers.worker('s'), mail, { backoff: () => 0 }],
       [keyspace.group('clerks').worker('orders'), (job) => job.finish({ then: mails })],
     );
   await keyspace.stream('orders').create();
@@ -272,6 +279,87 @@ check('a test runs workers that feed each other, and skips their waits', [], asy
   assert.deepEqual([await run(), sent], [['no route'], []]);
   assert.equal(await server.skipWaits(keyspace), 3);
   assert.deepEqual([await run(), sent.sort(), await server.skipWaits(keyspace)], [[], ['later', 'later', 'now'], 0]);
+});
+
+check("a handler's failed assertion fails the test", ['a'], async (group) => {
+  await assert.rejects(server.runUntilIdle([group.worker('s'), () => assert.fail('unexpected')]), /unexpected/);
+});
+
+check('snoozed jobs leave the later streams a turn', ['last'], async (group, keyspace) => {
+  for (const name of ['snoozes', 'releases']) {
+    await keyspace.stream(name).create();
+    await keyspace.stream(name).append(name);
+  }
+  const [worker, seen] = [group.worker(['snoozes', 'releases', 's']), [] as string[]];
+  await worker.run(async (job) => {
+    if (seen.push(job.text) === 4) worker.stop();
+    else if (job.text !== 'last') await (job.text === 'snoozes' ? job.snooze(0) : job.release());
+  });
+  assert.deepEqual(seen, ['snoozes', 'releases', 'last', 'snoozes']);
+});
+
+check('a stop interrupts a result that no node answers', ['a'], async (_, keyspace) => {
+  const worker = relayed(keyspace, async ({ results }, forward, signal) => {
+    if (results.length === 0) return forward();
+    await once(signal, 'abort');
+    throw signal.reason;
+  }).worker('s');
+  const errors: unknown[] = [];
+  await worker.run(() => worker.stop(), { graceMs: 1, onError: (error) => errors.push(error) });
+  assert.match(String(errors), /^QuorateError: CANCELLED.* stopped before a node confirmed the result[^,]*$/);
+});
+
+/** Returns the start of a program with `group`. */
+function head({ name }: Keyspace): string {
+  return `import { Client } from 'quorate'; const group = new Client('${server.endpoint}').keyspace('${name}').group('g');`;
+}
+
+async function temporaryFile(name: string, text: string): Promise<string> {
+  await writeFile(join(directory, name), text, { mode: 0o700 });
+  return join(directory, name);
+}
+
+check("the program's preloads do not run in the thread for leases", ['a'], async (_, keyspace) => {
+  const preload = await temporaryFile('preload.cjs', "require('node:fs').writeSync(1, 'preload ')");
+  // The job returns only after the thread has started.
+  const program = `${head(keyspace)}
+    const thread = new Promise((resolve) => process.on('worker', (started) => started.on('online', resolve).ref()));
+    await group.worker('s').run(() => thread.then(() => group.queues()), { untilIdle: true });
+    process.exit();`;
+  const env = { ...process.env, NODE_OPTIONS: `--require ${JSON.stringify(preload)}` };
+  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], { env });
+  assert.equal(stdout, 'preload ');
+});
+
+check('a job that arrives while the event loop is blocked loses no attempt', ['a'], async (group, keyspace) => {
+  // Another process waits until the worker's take has leased the job, and ends once it gets that job itself.
+  const rival = `${head(keyspace)}
+    const { setTimeout } = await import('node:timers/promises');
+    while (!(await group.queues()).queues[0]?.running) await setTimeout(100);
+    const [job] = (await group.take('s', { waitMs: 20_000 })).jobs;
+    await job.ack();
+    console.log(job.attempt);`;
+  const [worker, seen] = [group.worker('s'), [] as string[]];
+  const block = () => {
+    seen.push(String(spawnSync(process.execPath, ['--input-type=module', '-e', rival], { timeout: 30_000 }).stdout));
+  };
+  const sent = channel('undici:request:bodySent');
+  sent.subscribe(function onSent() {
+    sent.unsubscribe(onSent);
+    setImmediate(block);
+  });
+  await worker.run(() => seen.push('again'), { leaseMs: 10_000, untilIdle: true });
+  assert.deepEqual([seen, await unfinished(group)], [['1\n'], 0]);
+});
+
+test('the test server leaves other clusters and collectors alone', async (t) => {
+  const other = new Client('other.invalid:7400', { fetch: () => assert.fail() }).keyspace();
+  await assert.rejects(server.runUntilIdle([other.group('g').worker('s'), assert.ok]), /not for this test server/);
+  assert.equal(await server.skipWaits(other), 0);
+  t.after(() => delete process.env.OTEL_SERVICE_NAME);
+  process.env.OTEL_SERVICE_NAME = 'shop';
+  const program = await temporaryFile('node', '#!/bin/sh\necho "service=$OTEL_SERVICE_NAME." >&2');
+  await assert.rejects(startServer(program), /service=\./);
 });
 
 check('a permanent error ends the worker', ['a'], async (group, keyspace) => {
