@@ -1,9 +1,10 @@
 """The traced program in Python. `traces.py` describes it."""
 
 import json
+import os
 import sys
 
-from opentelemetry import trace
+from opentelemetry import propagate, trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -28,7 +29,8 @@ def handle(job: Job) -> None:
     job.finish(then=[txn.increment(NAME)])
 
 
-with provider.get_tracer("shop").start_as_current_span("checkout"):
+caller = propagate.extract({name: os.environ[name.upper()] for name in ("traceparent", "tracestate")})
+with provider.get_tracer("shop").start_as_current_span("checkout", caller):
     stream.append("append")
     shop.transact(then=[txn.append(NAME, "transaction")])
     stream.put_delayed("later", NewRecord("delayed", delay_s=3600))
@@ -39,4 +41,5 @@ shop.group("workers").worker(NAME).run(handle, until_idle=True)
 for span in spans.get_finished_spans():
     own, parent = span.context, f"{span.parent.span_id:016x}" if span.parent else ""
     links = [f"{link.context.span_id:016x}" for link in span.links]
-    print(json.dumps([span.name, f"{own.trace_id:032x}", f"{own.span_id:016x}", parent, links, not span.status.is_ok]))
+    ids = f"{own.trace_id:032x}", f"{own.span_id:016x}"
+    print(json.dumps([span.name, *ids, parent, links, not span.status.is_ok, own.trace_state.to_header()]))

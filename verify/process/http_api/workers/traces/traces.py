@@ -3,7 +3,8 @@
 
 usage: traces.py BINARY [--only LANGUAGE...]
 
-A language's program gets a stream and an automatic idempotency key. In the span `checkout`, it appends a record,
+A language's program gets a stream and an automatic idempotency key. In the span `checkout`, whose remote parent is
+in the variables TRACEPARENT and TRACESTATE, it appends a record,
 appends one in a transaction, and delays one under the name `later`. It also appends a record under a key of its own and
 one under the given key, and repeats these two outside the span. Its worker then fails the job of its own key, and
 finishes the others with a write. At its end, it prints each of its spans as the JSON form of `Span`.
@@ -34,6 +35,9 @@ from observability.slow_requests import collecting, exporting
 HERE = Path(__file__).resolve().parent
 # The trace and the span of an earlier call, whose automatic key the program has got from an error.
 EARLIER = ("ab" * 16, "cd" * 8)
+EARLIER_STATE = "ot=p:0.5"
+# A record has room for the first two entries.
+STATE = ["ot=th:c", 'shop=v1.2 "a"', "long=" + "x" * 200]
 # From this cluster version on, a delay counts on the leader's clock.
 DELAY_VERSION = 13
 
@@ -45,6 +49,7 @@ class Span(NamedTuple):
     parent: str
     links: list[str]
     has_failed: bool
+    state: str
 
 
 def python(_options: argparse.Namespace, _folder: str) -> list[str]:
@@ -73,13 +78,14 @@ def rust(options: argparse.Namespace, folder: str) -> list[str]:
 def check(
     build: Callable[[argparse.Namespace, str], list[str]], options: argparse.Namespace, folder: str, _dice: Random
 ) -> str:
-    command = [*build(options, folder), "jobs", f"~auto:1.00-{EARLIER[0]}-{EARLIER[1]}-01"]
+    command = [*build(options, folder), "jobs", f"~auto:1.00-{EARLIER[0]}-{EARLIER[1]}-01.{EARLIER_STATE}"]
     with exporting(options.binary, folder) as servers, collecting(servers) as collector:
         collector.may_respond.set()
         servers.launch().wait_version(DELAY_VERSION)
         stream = "/v1/keyspaces/default/streams/jobs"
         servers.admin("PUT", stream, {"backoff_ms": 3_600_000})
         environment = os.environ | servers.client_environment()
+        environment |= {"TRACEPARENT": f"00-{'12' * 16}-{'34' * 8}-01", "TRACESTATE": ",".join(STATE)}
         ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
         assert ran.returncode == 0, ran.stderr
         checkout, *attempts = (Span(*json.loads(line)) for line in ran.stdout.splitlines())
@@ -89,7 +95,8 @@ def check(
         for span, (trace, parent) in producers:
             assert (span.trace, span.parent, span.links, span.has_failed) == (trace, parent, [parent], False), span
         assert (own_key.parent, own_key.links, own_key.has_failed) == ("", [], True), own_key
-        [header] = servers.admin("GET", f"{stream}/delayed/later")["record"]["headers"]
+        assert [span.state for span in attempts] == [*[",".join(STATE[:2])] * 2, "", EARLIER_STATE], attempts
+        header, _state = servers.admin("GET", f"{stream}/delayed/later")["record"]["headers"]
         assert base64.b64decode(header["value_base64"]).decode().startswith(f"00-{checkout.trace}-{checkout.id}-"), (
             header
         )

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"go.opentelemetry.io/otel/propagation"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
@@ -34,7 +35,8 @@ func main() {
 	shop := must(quorate.New(config)).Keyspace("default")
 	stream := shop.Stream(name)
 
-	ctx, checkout := provider.Tracer("shop").Start(background, "checkout")
+	caller := propagation.MapCarrier{"traceparent": os.Getenv("TRACEPARENT"), "tracestate": os.Getenv("TRACESTATE")}
+	ctx, checkout := provider.Tracer("shop").Start(propagation.TraceContext{}.Extract(background, caller), "checkout")
 	must(stream.Append(ctx, []quorate.NewRecord{record("append")}))
 	must(shop.Transact(ctx, quorate.Txn{Then: []quorate.Op{quorate.OpAppend(name, record("transaction"))}}))
 	must(stream.PutDelayed(ctx, "later", record("delayed").WithDelay(time.Hour), quorate.ReplaceWaiting))
@@ -62,6 +64,7 @@ func main() {
 		}
 		own := span.SpanContext()
 		failed := span.Status().Description != ""
-		must(0, json.NewEncoder(os.Stdout).Encode([]any{span.Name(), own.TraceID(), own.SpanID(), parent, links, failed}))
+		fields := []any{span.Name(), own.TraceID(), own.SpanID(), parent, links, failed, own.TraceState()}
+		must(0, json.NewEncoder(os.Stdout).Encode(fields))
 	}
 }

@@ -19,7 +19,10 @@ async function appendUnderKeys(): Promise<void> {
   await stream.append('automatic key', { idempotencyKey: key });
 }
 
-await provider.getTracer('shop').startActiveSpan('checkout', async (checkout) => {
+const [, traceId = '', spanId = ''] = process.env.TRACEPARENT?.split('-') ?? [];
+const remote = { traceId, spanId, traceFlags: 1, traceState: openTelemetry.createTraceState(process.env.TRACESTATE) };
+const caller = openTelemetry.trace.setSpanContext(openTelemetry.ROOT_CONTEXT, remote);
+await provider.getTracer('shop').startActiveSpan('checkout', {}, caller, async (checkout) => {
   await stream.append('append');
   await shop.transact({ then: [txn.append(name, 'transaction')] });
   await stream.putDelayed('later', { value: 'delayed', delayMs: 3_600_000 });
@@ -34,7 +37,8 @@ await shop.group('workers').worker(name).run(handle, { untilIdle: true });
 
 await provider.forceFlush();
 for (const span of spans.getFinishedSpans()) {
-  const [{ traceId, spanId }, links] = [span.spanContext(), span.links.map(({ context }) => context.spanId)];
+  const [own, links] = [span.spanContext(), span.links.map(({ context }) => context.spanId)];
   const failed = span.status.code === openTelemetry.SpanStatusCode.ERROR;
-  console.log(JSON.stringify([span.name, traceId, spanId, span.parentSpanContext?.spanId ?? '', links, failed]));
+  const [parent, state] = [span.parentSpanContext?.spanId ?? '', own.traceState?.serialize() ?? ''];
+  console.log(JSON.stringify([span.name, own.traceId, own.spanId, parent, links, failed, state]));
 }
