@@ -106,6 +106,8 @@ pub struct Oracle {
     pub(crate) foreign: Option<ForeignRow>,
     /// The compactions that leaders have announced as early, for lack of space.
     pub(crate) shortened: BTreeSet<(GroupId, u64)>,
+    /// The virtual time and the length of each leap of all clocks.
+    pub(crate) leaps_us: Vec<(u64, u64)>,
     /// Number of elections won.
     pub elections: u64,
 }
@@ -332,8 +334,11 @@ impl Oracle {
             .any(|first| (0..SHARDS).any(|shard| first.shard(shard) == group));
         let ttl_us = if short { HISTORY_TTL_S * SECOND } else { 3_600 * SECOND };
         // Clocks may run slightly fast.
-        let young = seen_us
-            .is_none_or(|seen_us| now_us - seen_us < ttl_us - ttl_us * 2 * self.clock_drift_ppm / 1_000_000);
+        let young = seen_us.is_none_or(|seen_us| {
+            let leapt_us: u64 =
+                self.leaps_us.iter().filter(|leap| leap.0 >= seen_us).map(|leap| leap.1).sum();
+            now_us - seen_us + leapt_us < ttl_us - ttl_us * 2 * self.clock_drift_ppm / 1_000_000
+        });
         if young && revision - floor < self.history_revisions_max && !self.shortened.contains(&(group, floor))
         {
             let message = format!(

@@ -159,6 +159,7 @@ impl World {
         if leap_us > 0 {
             self.note(format_args!("all clocks leap by {} s", leap_us / SECOND));
             self.hosts.iter_mut().for_each(|host| host.clock.leap(leap_us));
+            self.oracle.leaps_us.push((self.now_us, leap_us));
         }
         for (node, input) in inputs {
             if self.is_awake(node) {
