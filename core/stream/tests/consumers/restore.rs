@@ -508,6 +508,7 @@ fn a_trim_passes_the_gap_of_a_restore_only_with_a_later_record() {
     let (original, _) = Replica::with(Contract::default());
     original.append(&vec![record("old", None); 5], Codec::None);
     let (copy, at) = (Replica::empty(1_000), Partition::new("s", 0));
+    copy.rules.set(RuleSet::Sixth);
     original.export(&BTreeSet::new()).iter().for_each(|section| send(&copy, section).unwrap());
     assert_eq!(step(&copy, RestoreStep::FinishWithGaps), Ok(ChangeResult::Done));
     let trim = || run(&copy, Change::Trim { at: at.clone(), before: None }).unwrap();
