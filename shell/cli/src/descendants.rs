@@ -78,7 +78,8 @@ impl Descendants {
         let is_child = |it: &Process| {
             it.parent().is_some_and(|parent| parent.as_u32() == own) && it.pid().as_u32() != guard
         };
-        with_descendants(ProcessRefreshKind::nothing(), is_child)
+        process_table(ProcessRefreshKind::nothing())
+            .map(|table| with_descendants(&table, is_child))
             .unwrap_or_else(|| Vec::from_iter(self.status.is_none().then_some(self.command)))
     }
 
@@ -91,10 +92,20 @@ impl Descendants {
     }
 }
 
-/// The living processes that a test selects, and their descendants, parents first.
-pub fn with_descendants(details: ProcessRefreshKind, is_root: impl Fn(&Process) -> bool) -> Option<Vec<Pid>> {
+/// Reads all processes. The table of another namespace of process IDs is of no use.
+pub fn process_table(details: ProcessRefreshKind) -> Option<System> {
+    if std::fs::read_link("/proc/self")
+        .is_ok_and(|own| own.as_os_str() != std::process::id().to_string().as_str())
+    {
+        return None;
+    }
     let mut system = System::new().ok()?;
     system.refresh_processes_specifics(ProcessesToUpdate::All, true, details.without_tasks());
+    Some(system)
+}
+
+/// The living processes that a test selects, and their descendants, parents first.
+pub fn with_descendants(system: &System, is_root: impl Fn(&Process) -> bool) -> Vec<Pid> {
     let (mut found, mut known) = (Vec::new(), BTreeSet::new());
     let mut generation = Vec::from_iter(system.processes().values().filter(|it| is_root(it)));
     while !generation.is_empty() {
@@ -105,5 +116,5 @@ pub fn with_descendants(details: ProcessRefreshKind, is_root: impl Fn(&Process) 
         generation.extend(system.processes().values().filter(is_next));
     }
     let living = found.into_iter().filter(|it| it.status() != ProcessStatus::Zombie);
-    Some(living.filter_map(|it| Pid::from_raw(it.pid().as_u32().cast_signed())).collect())
+    living.filter_map(|it| Pid::from_raw(it.pid().as_u32().cast_signed())).collect()
 }

@@ -11,10 +11,10 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use rustix::process::{Pid, Signal, getpgid, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use sysinfo::{Process, ProcessRefreshKind, UpdateKind};
 
-use crate::descendants::{KILL_AGAIN_AFTER, with_descendants};
+use crate::descendants::{KILL_AGAIN_AFTER, process_table, with_descendants};
 
 /// The name under which this program runs as a guard.
 const GUARD_NAME: &str = "program-guard";
@@ -96,13 +96,13 @@ pub fn run_as_guard() -> bool {
     let details = ProcessRefreshKind::nothing().with_environ(UpdateKind::Always);
     loop {
         let is_root = |it: &Process| {
-            let id = it.pid().as_u32().cast_signed();
-            let group = Pid::from_raw(id).and_then(|pid| getpgid(Some(pid)).ok());
-            programs.contains(&id)
-                || group.is_some_and(|group| programs.contains(&group.as_raw_pid()))
-                || it.environ().contains(&mark)
+            programs.contains(&it.pid().as_u32().cast_signed()) || it.environ().contains(&mark)
         };
-        let work = with_descendants(details, is_root).unwrap_or_default();
+        let work = process_table(details).map(|table| with_descendants(&table, is_root)).unwrap_or_default();
+        for group in programs.iter().copied().filter_map(Pid::from_raw) {
+            // The program may lead no group.
+            let _ = kill_process_group(group, Signal::KILL);
+        }
         // A process of another user cannot be killed.
         if work.into_iter().filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).count() == 0 {
             return true;

@@ -409,16 +409,23 @@ impl Error {
 }
 
 thread_local! {
-    /// The code of the last error that this thread has displayed.
-    static DISPLAYED: Cell<Option<Code>> = const { Cell::new(None) };
+    /// The code of the last error that this thread has dropped.
+    static DROPPED: Cell<Option<Code>> = const { Cell::new(None) };
 }
 
-/// The text of a program's error with its causes, and the code of this client's error among them. A downcast would not
-/// see through wrappers such as `anyhow::Error`, but each of them displays its cause.
-pub(crate) fn describe(error: &dyn fmt::Display) -> (String, Option<Code>) {
-    DISPLAYED.set(None);
+impl Drop for Inner {
+    fn drop(&mut self) {
+        DROPPED.set(Some(self.code));
+    }
+}
+
+/// The text of a program's error, and the code of this client's error within it. A downcast would not see through
+/// wrappers such as `anyhow::Error`, but each of them drops its cause.
+pub(crate) fn describe(error: impl fmt::Display) -> (String, Option<Code>) {
     let text = format!("{error:#}");
-    (text, DISPLAYED.take())
+    DROPPED.set(None);
+    drop(error);
+    (text, DROPPED.take())
 }
 
 impl Code {
@@ -437,7 +444,6 @@ impl Code {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        DISPLAYED.set(Some(self.0.code));
         let Inner { name, applied, attempts, detail, next_step, .. } = &*self.0;
         let tries = if *attempts > 1 { format!(" after {attempts} attempts") } else { String::new() };
         write!(f, "{name} ({applied}){tries}: {detail}; next: {next_step}")

@@ -190,11 +190,12 @@ Examples:
   quorate stream work urgent emails --group senders -- ./send.sh     prefers the jobs of `urgent`
   quorate stream work images --group thumbs --until-idle -- sh -c 'cat > $QUORATE_JOB_OFFSET.png'
 
-The record's value is the program's standard input. The variables QUORATE_JOB_GROUP, _STREAM,
-_PARTITION, _OFFSET, _ATTEMPT, _TOKEN and _KEY describe the job. QUORATE_JOB_KEY is unset without a
+The record's value is the program's standard input. The variables QUORATE_JOB_KEYSPACE, _GROUP,
+_STREAM, _PARTITION, _OFFSET, _ATTEMPT, _TOKEN and _KEY describe the job. QUORATE_JOB_KEY is unset without a
 key, and for a key with a zero byte or more than 64 KiB. TRACEPARENT and TRACESTATE have the record's
 headers of these names. As its last step, a program may finish its job together with its writes: see
-`ack` in `quorate txn --help`.
+`ack` in `quorate txn --help`. Its commands inherit the endpoints, but need
+`--keyspace $QUORATE_JOB_KEYSPACE`, and the login from the environment or from their own flags.
 
   exit code 0     finishes the job
   exit code 65    makes the job dead
@@ -202,7 +203,7 @@ headers of these names. As its last step, a program may finish its job together 
   any other end   fails the attempt, with the end of standard error as the job's error
 
 A job can run more than once. At the time limit, or if the job's lease is lost, the program's
-process group gets SIGTERM, and SIGKILL 2 s later. After SIGINT, SIGTERM or SIGHUP, the command takes
+processes get SIGTERM, and SIGKILL 2 s later. After SIGINT, SIGTERM or SIGHUP, the command takes
 no more jobs, and waits for --grace-ms, or for a further signal after more than a second. It then
 ends the programs, and their jobs lose no attempt. If the command is killed, its programs are killed
 too. `quorate jobs` shows and mends the queue.")]

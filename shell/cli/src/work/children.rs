@@ -4,19 +4,26 @@
 
 use std::{
     collections::HashMap,
+    ffi::OsString,
     io,
     os::unix::process::ExitStatusExt,
     process::{Child, Command, ExitStatus},
     sync::{Arc, Mutex},
+    time::Instant,
 };
 
 use rustix::process::{Pid, Resource, Rlimit, WaitOptions, getrlimit, setrlimit, wait};
+use sysinfo::{Process, ProcessRefreshKind, System, UpdateKind};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
 };
 
-use crate::{failure::Failure, guard::Guard};
+use crate::{
+    descendants::{process_table, with_descendants},
+    failure::Failure,
+    guard::Guard,
+};
 
 /// A program's standard input and its standard error.
 const FILES_PER_PROGRAM: u64 = 2;
@@ -28,7 +35,11 @@ pub type Status = watch::Receiver<Option<ExitStatus>>;
 
 /// The only code of a worker that waits for processes. It is cheap to clone.
 #[derive(Clone)]
-pub struct Children(Arc<Mutex<Programs>>);
+pub struct Children {
+    programs: Arc<Mutex<Programs>>,
+    /// The last table of processes, with the time at which its reading began.
+    table: Arc<tokio::sync::Mutex<Option<(Instant, System)>>>,
+}
 
 struct Programs {
     running: HashMap<Pid, watch::Sender<Option<ExitStatus>>>,
@@ -48,7 +59,8 @@ impl Children {
             Failure::error(format!("cannot start the guard of the programs: {error}; no job was taken"))
                 .next("check that /proc is mounted, and the limit of processes (`ulimit -u`)")
         })?;
-        let children = Children(Arc::new(Mutex::new(Programs { running: HashMap::new(), guard })));
+        let programs = Arc::new(Mutex::new(Programs { running: HashMap::new(), guard }));
+        let children = Children { programs, table: Arc::default() };
         let reaper = children.clone();
         tokio::spawn(async move {
             loop {
@@ -64,7 +76,7 @@ impl Children {
     /// Starts a program. The child is only good for its ID and its pipes.
     pub fn spawn(&self, command: &mut Command) -> io::Result<(Child, Status)> {
         // The lock keeps the reaper away until the program is known.
-        let mut programs = self.0.lock().expect("not poisoned");
+        let mut programs = self.programs.lock().expect("not poisoned");
         let child = match &mut programs.guard {
             Some(guard) => guard.spawn(command)?,
             None => command.spawn()?,
@@ -74,15 +86,30 @@ impl Children {
         Ok((child, status))
     }
 
+    /// The processes that have this entry in their environment, and their descendants. Programs that end at the same
+    /// time share one reading of the table.
+    pub async fn marked(&self, mark: &OsString) -> Vec<Pid> {
+        let asked_at = Instant::now();
+        let mut table = self.table.lock().await;
+        if table.as_ref().is_none_or(|(read_at, _)| *read_at < asked_at) {
+            let (read_at, details) =
+                (Instant::now(), ProcessRefreshKind::nothing().with_environ(UpdateKind::Always));
+            let read = tokio::task::spawn_blocking(move || process_table(details)).await;
+            *table = read.ok().flatten().map(|system| (read_at, system));
+        }
+        let is_marked = |it: &Process| it.environ().contains(mark);
+        table.as_ref().map(|(_, system)| with_descendants(system, is_marked)).unwrap_or_default()
+    }
+
     /// Ends the guard, after the last program.
     pub fn dismiss_guard(&self) {
-        if let Some(mut guard) = self.0.lock().expect("not poisoned").guard.take() {
+        if let Some(mut guard) = self.programs.lock().expect("not poisoned").guard.take() {
             guard.dismiss();
         }
     }
 
     fn reap(&self) {
-        let mut programs = self.0.lock().expect("not poisoned");
+        let mut programs = self.programs.lock().expect("not poisoned");
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             let Some(sender) = programs.running.remove(&pid) else { continue };
             sender.send_replace(Some(ExitStatus::from_raw(status.as_raw())));

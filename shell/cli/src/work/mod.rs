@@ -1,6 +1,7 @@
 //! `quorate stream work`: runs a program for each job, on the worker of the client library.
 
 mod children;
+mod printer;
 mod program;
 
 use std::{
@@ -16,13 +17,14 @@ use std::{
 
 use children::Children;
 use cli_support::streams::CommandKeyspace;
+use printer::Printer;
 use program::{END_MAX, Program};
 use quorate::{
     Code,
     jobs::{Job, StopRequests, WorkerError},
 };
 use rustix::{io::Errno, process::Signal};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -42,6 +44,10 @@ const REJECTED: i32 = 65;
 const POSTPONED: i32 = 75;
 /// The wait of such a job, as in the clients' workers after an outage.
 const SNOOZE: Duration = Duration::from_secs(5);
+/// Time within which a working cluster answers a renewal.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// Time after the grace period for the programs' end, the last results and the last output.
+const EXIT_MAX: Duration = Duration::from_secs(8);
 /// A shell reports the end of its child by a signal as this code plus the signal's number.
 const SIGNALLED: i32 = 128;
 
@@ -60,6 +66,7 @@ struct Runner {
     args: Work,
     json: bool,
     children: Children,
+    printer: Printer,
     phase: watch::Sender<Phase>,
     /// The cause of the stop, if it is a failure.
     failure: Mutex<Option<Failure>>,
@@ -74,7 +81,7 @@ struct Runner {
 /// If the program cannot be started, or the cluster rejects the worker. Failed jobs are no error.
 pub async fn run(args: Work, json: bool) -> Result<(), Failure> {
     let (remote, signals) = (CommandKeyspace::of(&args.connection)?, StopRequests::listen()?);
-    let children = Children::new(args.concurrency)?;
+    let (children, printer) = (Children::new(args.concurrency)?, Printer::start()?);
     // The handler ends its program in order, before the worker would drop the handler.
     let with_end = |ms| Duration::from_millis(ms) + END_MAX;
     let mut worker = (remote.keyspace.group(&args.group).worker(&args.streams))
@@ -90,32 +97,27 @@ pub async fn run(args: Work, json: bool) -> Result<(), Failure> {
     }
     let (failure, succeeded, failed, rejected) = Default::default();
     let phase = watch::Sender::new(Phase::Working);
-    let runner = Arc::new(Runner { args, json, children, phase, failure, succeeded, failed, rejected });
+    let runner =
+        Arc::new(Runner { args, json, children, printer, phase, failure, succeeded, failed, rejected });
     let (reporter, handler) = (Arc::clone(&runner), Arc::clone(&runner));
     let working = worker
         .on_error(move |error| reporter.report(error))
         .run(move |job| Arc::clone(&handler).handle(job), runner.reached(Phase::Stopping));
-    let result = tokio::select! {
-        result = working => result,
-        () = runner.follow(signals) => unreachable!("it never ends"),
-    };
+    let following = Arc::clone(&runner);
+    tokio::spawn(async move {
+        following.follow(signals).await;
+        // A thread waits for a reader of the output, and would keep the runtime from ending.
+        std::process::exit(1);
+    });
+    let result = working.await;
     runner.children.dismiss_guard();
-    result.map_err(|error| CallError::of_read(&error))?;
-    if let Some(failure) = runner.failure.lock().expect("not poisoned").take() {
-        return Err(failure);
+    let failure = result.err().map(|error| Failure::from(CallError::of_read(&error)));
+    let failure = failure.or_else(|| runner.failure.lock().expect("not poisoned").take());
+    if failure.is_none() {
+        runner.summarize();
     }
-    let [succeeded, failed, rejected] =
-        [&runner.succeeded, &runner.failed, &runner.rejected].map(|count| count.load(Ordering::Relaxed));
-    if json {
-        say!(
-            "{}",
-            json!({"event": "stopped", "succeeded": succeeded, "failed": failed, "rejected": rejected})
-        );
-    } else {
-        let attempts = counted(succeeded + failed + rejected, "attempt");
-        tell!("{attempts}: {succeeded} succeeded, {failed} failed, {rejected} rejected");
-    }
-    Ok(())
+    runner.printer.flush().await;
+    failure.map_or(Ok(()), Err)
 }
 
 /// Whether a signal that stops a worker has ended the program.
@@ -135,6 +137,42 @@ fn advice(error: &io::Error) -> &'static str {
 }
 
 impl Runner {
+    fn summarize(&self) {
+        let [succeeded, failed, rejected] =
+            [&self.succeeded, &self.failed, &self.rejected].map(|count| count.load(Ordering::Relaxed));
+        if self.json {
+            self.say(
+                json!({"event": "stopped", "succeeded": succeeded, "failed": failed, "rejected": rejected}),
+            );
+        } else {
+            let attempts = counted(succeeded + failed + rejected, "attempt");
+            self.printer.print(move || {
+                tell!("{attempts}: {succeeded} succeeded, {failed} failed, {rejected} rejected")
+            });
+        }
+    }
+
+    fn say(&self, document: Value) {
+        self.printer.print(move || say!("{document}"));
+    }
+
+    /// Whether the program's surroundings explain its failure, so that it must use no attempt.
+    async fn is_excused(&self, job: &Job, status: ExitStatus) -> bool {
+        // A service manager signals all processes, and the program may be the first to notice.
+        let lag = if was_stopped(status) { StopRequests::LAG_MAX } else { Duration::ZERO };
+        if timeout(lag, self.reached(Phase::Stopping)).await.is_ok() {
+            return true;
+        }
+        if self.printer.is_output_closed() {
+            let failure =
+                Failure::error("a program has failed while standard output was closed; its job runs again");
+            self.fail(failure.next("start the worker again with a reader for its output, or with a file"));
+            return true;
+        }
+        // The program's own calls fail in an outage.
+        timeout(ANSWER_MAX, job.renew()).await.is_err()
+    }
+
     async fn handle(self: Arc<Self>, job: Job) -> Result<(), String> {
         let mut program = match Program::start(&self.args, &job, &self.children) {
             Ok(program) => program,
@@ -173,18 +211,16 @@ impl Runner {
         let error = program
             .error(&status.code().map_or_else(|| status.to_string(), |code| format!("exit code {code}")));
         // The rest of a failed program must not run beside the job's next attempt.
-        drop(program);
+        program.kill().await;
         if status.code() == Some(POSTPONED) {
             job.snooze(SNOOZE).await.map_err(|error| error.to_string())?;
             self.tell_about(&job, "snoozed", &error, &format!("job {job} waits for {SNOOZE:?}: {error}"));
             return Ok(());
         }
         if status.code() != Some(REJECTED) {
-            // A service manager signals all processes, and the program may be the first to notice.
-            let lag = if was_stopped(status) { StopRequests::LAG_MAX } else { Duration::ZERO };
-            return match timeout(lag, self.reached(Phase::Stopping)).await {
-                Ok(()) => job.release().await.map_err(|error| error.to_string()),
-                Err(_) => Err(error),
+            return match self.is_excused(&job, status).await {
+                true => job.release().await.map_err(|error| error.to_string()),
+                false => Err(error),
             };
         }
         match job.reject(&error).await {
@@ -211,14 +247,15 @@ impl Runner {
             WorkerError::Request(error) if self.args.until_idle => {
                 self.fail(CallError::of_read(error).into())
             }
-            _ if self.json => say!("{}", json!({"event": "warning", "message": text})),
-            _ => note(&text, None),
+            _ if self.json => self.say(json!({"event": "warning", "message": text})),
+            _ => self.printer.print(move || note(&text, None)),
         }
     }
 
     fn tell_about(&self, job: &Job, event: &str, error: &str, text: &str) {
         if !self.json {
-            return note(&readable(text.as_bytes()), None);
+            let text = readable(text.as_bytes());
+            return self.printer.print(move || note(&text, None));
         }
         let document = json!({
             "event": event,
@@ -228,7 +265,7 @@ impl Runner {
             "attempt": job.attempt(),
             "error": error,
         });
-        say!("{document}");
+        self.say(document);
     }
 
     fn fail(&self, failure: Failure) {
@@ -245,12 +282,12 @@ impl Runner {
         drop(self.phase.subscribe().wait_for(|phase| *phase >= wanted).await);
     }
 
-    /// Advances the phase at signals and at the end of the grace period.
+    /// Advances the phase at signals and at the end of the grace period. Returns once the process should have ended.
     async fn follow(&self, mut signals: StopRequests) {
         let grace = Duration::from_millis(self.args.grace_ms);
         tokio::select! {
             () = signals.recv() => if !self.json {
-                tell!("stopping: running programs have {grace:?} to finish; a second signal ends them");
+                self.printer.print(move || tell!("stopping: running programs have {grace:?} to finish; a second signal ends them"));
             },
             () = self.reached(Phase::Stopping) => {}
         }
@@ -260,6 +297,6 @@ impl Runner {
             () = sleep(grace) => {}
         }
         self.enter(Phase::Ending);
-        std::future::pending().await
+        sleep(EXIT_MAX).await;
     }
 }

@@ -1,10 +1,10 @@
 //! The program of one job, in a process group of its own. A terminal's Ctrl-C therefore reaches only the worker.
 //!
 //! Guarantee: no byte of a record is part of a command line, and a program that is dropped while it runs is killed
-//! with its process group.
+//! with its process group. A variable marks the processes that leave this group, as below `timeout`.
 
 use std::{
-    ffi::OsStr,
+    ffi::{OsStr, OsString},
     io::{self, Write},
     os::unix::{ffi::OsStrExt, process::CommandExt},
     process::{Command, ExitStatus, Stdio},
@@ -12,7 +12,7 @@ use std::{
 };
 
 use quorate::jobs::Job;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     process::{ChildStderr, ChildStdin},
@@ -35,6 +35,9 @@ const TAIL_BYTES_MAX: usize = 400;
 const VARIABLE_BYTES_MAX: usize = 64 * 1024;
 
 pub struct Program {
+    children: Children,
+    /// The entry in the environment of the program's processes.
+    mark: OsString,
     status: Status,
     /// The process group, until the program has succeeded, or the group was ended.
     group: Option<Pid>,
@@ -48,6 +51,7 @@ impl Program {
         let mut command = Command::new(name);
         command.args(arguments).process_group(0).stdin(Stdio::piped()).stderr(Stdio::piped());
         command.envs([
+            ("QUORATE_JOB_KEYSPACE", args.connection.keyspace.clone()),
             ("QUORATE_JOB_GROUP", args.group.clone()),
             ("QUORATE_JOB_STREAM", job.stream.clone()),
             ("QUORATE_JOB_PARTITION", job.partition.to_string()),
@@ -66,9 +70,15 @@ impl Program {
                 None => command.env_remove(name),
             };
         }
-        let (mut child, status) = children.spawn(&mut command)?;
+        // The program's commands must not go to the default cluster.
+        if std::env::var_os("QUORATE_ENDPOINTS").is_none() && !args.connection.endpoints.is_empty() {
+            command.env("QUORATE_ENDPOINTS", args.connection.endpoints.join(","));
+        }
+        let variable = format!("QUORATE_PROGRAM_{:016X}", fastrand::u64(..));
+        let (mut child, status) = children.spawn(command.env(&variable, "1"))?;
         let (sender, tail) = watch::channel(Vec::new());
-        let program = Program { status, group: Some(Pid::from_child(&child)), tail };
+        let (children, mark) = (children.clone(), format!("{variable}=1").into());
+        let program = Program { children, mark, status, group: Some(Pid::from_child(&child)), tail };
         let mut input = ChildStdin::from_std(child.stdin.take().expect("a pipe"))?;
         let value = job.value.clone().unwrap_or_default();
         // The program need not read its input.
@@ -93,18 +103,23 @@ impl Program {
         let _ = timeout(DRAIN_MAX, self.until_closed()).await;
     }
 
-    /// Ends the program and the other processes of its group.
+    /// Ends the program and its other processes.
     pub async fn end(&mut self) {
-        self.signal(Signal::TERM);
+        self.signal_all(Signal::TERM).await;
         // Children of the program have its standard error too, and so get their time.
         let _ = timeout(TERMINATION_MAX, async {
             self.until_closed().await;
             self.wait().await
         })
         .await;
-        self.signal(Signal::KILL);
-        self.group = None;
+        self.kill().await;
         let _ = timeout(DRAIN_MAX, self.wait()).await;
+    }
+
+    /// Kills the program and its other processes.
+    pub async fn kill(&mut self) {
+        self.signal_all(Signal::KILL).await;
+        self.group = None;
     }
 
     /// The cause, followed by the end of standard error.
@@ -118,6 +133,19 @@ impl Program {
 
     async fn until_closed(&mut self) {
         while self.tail.changed().await.is_ok() {}
+    }
+
+    async fn signal_all(&self, signal: Signal) {
+        // The table is read first, since the end of a parent hides a child that has cleared its environment.
+        let marked = self.children.marked(&self.mark).await;
+        // A second SIGTERM makes some programs skip their orderly end.
+        if marked.is_empty() || signal == Signal::KILL {
+            self.signal(signal);
+        }
+        for pid in marked {
+            // The process may have ended by itself.
+            let _ = kill_process(pid, signal);
+        }
     }
 
     fn signal(&self, signal: Signal) {

@@ -13,8 +13,8 @@ use crate::cluster::Cluster;
 
 /// Time limit of the whole test.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// The child of this program keeps the worker's standard output open until its process group is ended.
-const HANG: &str = "sleep 600 & echo started; wait";
+/// The child of this program keeps the worker's standard output open until it is ended, in its own process group.
+const HANG: &str = "timeout 600 sleep 600 & echo started; wait";
 
 #[tokio::test]
 async fn programs_work_and_operators_mend() {
@@ -24,6 +24,7 @@ async fn programs_work_and_operators_mend() {
         exit_codes_decide(&cluster).await;
         operators_mend(&cluster).await;
         a_temporary_failure_uses_no_attempt(&cluster).await;
+        a_closed_output_stops_the_worker(&cluster).await;
         programs_are_ended(&cluster).await;
         a_killed_worker_leaves_no_program(&cluster).await;
         the_limit_of_files_is_raised_or_named(&cluster).await;
@@ -91,6 +92,17 @@ async fn a_temporary_failure_uses_no_attempt(cluster: &Cluster) {
     cluster.write("later.sh", "exit 75");
     assert!(cluster.run(0, &work("later", "--until-idle -- sh later.sh")).await.contains("waits for 5s"));
     assert_eq!(cluster.json(0, "jobs list senders later --state retrying").await["jobs"][0]["attempts"], 0);
+}
+
+async fn a_closed_output_stops_the_worker(cluster: &Cluster) {
+    cluster.run(0, "stream create loud").await;
+    cluster.run(0, "stream put loud a").await;
+    let mut command = cluster.binary(&work("loud", "-- yes"));
+    command.env("QUORATE_ENDPOINTS", &cluster.endpoints[0]).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut worker = command.spawn().unwrap();
+    drop(worker.stdout.take());
+    assert_eq!(worker.wait().await.unwrap().code(), Some(1));
+    assert_eq!(cluster.json(0, "jobs list senders loud").await["jobs"][0]["attempts"], 0);
 }
 
 /// Starts a worker of the stream `slow`, and waits until its program hangs.

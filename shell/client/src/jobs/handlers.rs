@@ -34,7 +34,7 @@ type TaskEnd = Result<(Id, Outcome), JoinError>;
 
 pub(crate) struct HandlerError {
     pub text: String,
-    /// The code of the client's error that it shows.
+    /// The code of the client's error that it contains.
     code: Option<Code>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn boxed<E: fmt::Display, F: Future<Output = Result<(), E>> + Send + 
         let handled = handler(job);
         Box::pin(async move {
             handled.await.map_err(|error| {
-                let (text, code) = describe(&error);
+                let (text, code) = describe(error);
                 HandlerError { text, code }
             })
         })
@@ -289,7 +289,7 @@ impl Handlers {
                 self.push_result(PendingResult { is_check: true, ..check });
             }
             Stage::Refused => {
-                let error = "the handler's result was refused".to_owned();
+                let error = "the handler's result was refused, or was never awaited".to_owned();
                 self.push_result(PendingResult::new(&job, JobAction::Fail).with_error(&error));
                 self.worker.report(Some(WorkerError::Handler { job, error }));
             }

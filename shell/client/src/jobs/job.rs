@@ -73,7 +73,7 @@ pub(super) enum Stage {
     Open,
     /// A transaction has the job's `ack`, and may have finished the job.
     InTransaction,
-    /// A result was refused, so the job has none.
+    /// A result was refused, or is not awaited yet, so the job has none.
     Refused,
     /// A result waits for its response.
     Reporting,
@@ -176,26 +176,24 @@ impl Job {
     ///
     /// # Errors
     /// As for [`Job::ack`].
-    pub async fn release(&self) -> Result<(), Error> {
-        self.send(PendingResult::new(self, JobAction::Release)).await
+    pub fn release(&self) -> impl Future<Output = Result<(), Error>> {
+        self.end(PendingResult::new(self, JobAction::Release), None)
     }
 
     /// Makes the job wait for up to 30 days, and takes the attempt back.
     ///
     /// # Errors
     /// Also [`Code::InvalidArgument`] if the delay is longer.
-    pub async fn snooze(&self, delay: Duration) -> Result<(), Error> {
-        self.check_delay(delay)?;
-        self.send(PendingResult::new(self, JobAction::Snooze).with_delay(Some(delay))).await
+    pub fn snooze(&self, delay: Duration) -> impl Future<Output = Result<(), Error>> {
+        self.end(PendingResult::new(self, JobAction::Snooze), Some(delay))
     }
 
     /// Ends the attempt. The job keeps the first 512 bytes of `error`, and waits for `delay` or else for its backoff.
     ///
     /// # Errors
     /// As for [`Job::snooze`].
-    pub async fn fail(&self, error: &str, delay: Option<Duration>) -> Result<(), Error> {
-        self.check_delay(delay.unwrap_or_default())?;
-        self.send(PendingResult::new(self, JobAction::Fail).with_error(error).with_delay(delay)).await
+    pub fn fail(&self, error: &str, delay: Option<Duration>) -> impl Future<Output = Result<(), Error>> {
+        self.end(PendingResult::new(self, JobAction::Fail).with_error(error), delay)
     }
 
     /// Makes the job dead, whatever attempts it has left.
@@ -203,8 +201,8 @@ impl Job {
     /// # Errors
     /// Also [`Code::InvalidArgument`] below cluster version 13, if the stream has no `dead_letter`. The job then keeps
     /// its lease, and a handler's `Ok` fails the attempt.
-    pub async fn reject(&self, error: &str) -> Result<(), Error> {
-        self.send(PendingResult::new(self, JobAction::Reject).with_error(error)).await
+    pub fn reject(&self, error: &str) -> impl Future<Output = Result<(), Error>> {
+        self.end(PendingResult::new(self, JobAction::Reject).with_error(error), None)
     }
 
     /// The arguments of the operation `ack`. From now on, only a transaction or [`Job::ack`] finishes the job.
@@ -286,13 +284,24 @@ impl Job {
         Error::new(Code::Fenced, Applied::NotApplied, format!("the job's lease is lost: {cause}"), next_step)
     }
 
-    /// A delay that the cluster refuses would fail the other results of its request too.
-    fn check_delay(&self, delay: Duration) -> Result<(), Error> {
-        if delay <= DELAY_MAX {
-            return Ok(());
-        }
+    /// A result that leaves the job unfinished. From now on, a handler's `Ok` no longer finishes the job, even if the
+    /// result is never awaited.
+    fn end(
+        &self,
+        pending: PendingResult,
+        delay: Option<Duration>,
+    ) -> impl Future<Output = Result<(), Error>> {
         self.advance(Stage::Refused);
-        Err(Error::invalid(format!("a job cannot wait for {delay:?}"), "use a delay of at most 30 days"))
+        async move {
+            // A delay that the cluster refuses would fail the other results of its request too.
+            if let Some(delay) = delay.filter(|delay| *delay > DELAY_MAX) {
+                return Err(Error::invalid(
+                    format!("a job cannot wait for {delay:?}"),
+                    "use a delay of at most 30 days",
+                ));
+            }
+            self.send(pending.with_delay(delay)).await
+        }
     }
 
     /// Sends a result with the worker's next request, or alone if no worker runs.

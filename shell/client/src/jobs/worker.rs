@@ -130,7 +130,7 @@ impl Worker {
 
     /// Runs `handler` in a task of this runtime for each job, until `stop` completes. `Ok` finishes the job, and an
     /// error or a panic fails its attempt, unless the handler has given the job a result. An error costs no attempt if
-    /// it shows this client's error for an outage, a quota or a full disk, or if it follows the stop or a lost lease.
+    /// it contains this client's error for an outage, a quota or a full disk, or if it follows the stop or a lost lease.
     /// The worker's own thread renews the leases, even while handlers block the runtime.
     ///
     /// After the stop, the worker takes no more jobs, and waits for its handlers for the [grace](Worker::grace)

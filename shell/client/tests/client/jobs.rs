@@ -111,6 +111,7 @@ async fn a_handlers_end_decides_its_result(shop: &Keyspace) {
             "panic" => panic!("on purpose"),
             "reject" => job.reject("bad").await?,
             "snooze" => job.snooze(HOUR).await?,
+            "unawaited" => drop(job.snooze(HOUR)),
             "too long" => job.snooze(HOUR * 24 * 31).await?,
             _ => {}
         }
@@ -124,6 +125,7 @@ async fn a_handlers_end_decides_its_result(shop: &Keyspace) {
         ("panic", 1, "panicked: on purpose"),
         ("snooze", 0, ""),
         ("too long", 1, "30 days"),
+        ("unawaited", 1, "never awaited"),
     ];
     let values = [&expected.map(|(value, ..)| value)[..], &["finish", "function", "ok", "reject"]].concat();
     let group = queue(shop, "ends", Contract::new(), &values).await;
@@ -140,7 +142,7 @@ async fn a_handlers_end_decides_its_result(shop: &Keyspace) {
         assert!(job.0 == value && job.1 == attempts && job.2.contains(error), "{job:?}");
     }
     let counts = group.queues().await.unwrap().queues.remove(0);
-    assert_eq!((counts.waiting, counts.running, counts.dead, reported.len()), (0, 0, 1, 6));
+    assert_eq!((counts.waiting, counts.running, counts.dead, reported.len()), (0, 0, 1, 7));
     assert_eq!(shop.get("ends").await.unwrap().text(), Some("2"));
 }
 

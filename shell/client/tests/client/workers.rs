@@ -71,8 +71,8 @@ async fn otherwise_finishes_unless_it_only_reads(shop: &Keyspace) {
 
 async fn an_outage_snoozes_the_job(shop: &Keyspace, node: &Running) {
     #[derive(Debug, thiserror::Error)]
-    #[error("the prices are missing: {0}")]
-    struct Wrapped(Error);
+    #[error("the prices are missing")]
+    struct Wrapped(#[source] Error);
 
     let group = queue(shop, "outage", Contract::new(), &["a"]).await;
     let (proxy, mut settings) = (Proxy::to(node.http()).await, Settings::default());
