@@ -107,6 +107,8 @@ type JobQueue struct {
 	Removed int64
 	// OldestAge is the age of the oldest unfinished job. Wait is the time for which a ready job has waited.
 	OldestAge, Wait time.Duration
+	// Full is set while unfinished jobs make a partition refuse its producers.
+	Full bool
 }
 
 // JobQueues has the counts of each stream of a group.

@@ -170,6 +170,7 @@ def check_kinds(site: Site) -> None:
     urgent, other = Queue(site, "urgent"), Queue(site, "other")
     urgent.add("b")
     other.add("a", "c")
+    site.refuses("INVALID_ARGUMENT", "POST", "groups/urgent/work", {"streams": ["urgent"]})
     assert texts(urgent.take(2, streams=["urgent", "other"])) == "ab"
     poll = {"stream": "other", "member": "one"}
     site.refuses("CONFLICT", "POST", "groups/urgent/poll", poll)
