@@ -12,7 +12,7 @@ use std::{
     time::Instant,
 };
 
-use rustix::process::{Pid, Resource, Rlimit, WaitOptions, getrlimit, setrlimit, wait};
+use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, getrlimit, setrlimit, wait};
 use sysinfo::{Process, ProcessRefreshKind, System, UpdateKind};
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -30,7 +30,7 @@ const FILES_PER_PROGRAM: u64 = 2;
 /// Open files for the connections, the runtimes and the start of one program.
 const FILES_OF_WORKER: u64 = 64;
 
-/// It has a value once the program has ended.
+/// It has a value once the program has ended, or was stopped for its use of the terminal.
 pub type Status = watch::Receiver<Option<ExitStatus>>;
 
 /// The only code of a worker that waits for processes. It is cheap to clone.
@@ -110,9 +110,18 @@ impl Children {
 
     fn reap(&self) {
         let mut programs = self.programs.lock().expect("not poisoned");
-        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            let ended = Some(ExitStatus::from_raw(status.as_raw()));
+            if let Some(number) = status.stopping_signal() {
+                // Nobody would continue such a program, whose group is in the terminal's background.
+                let wants_terminal = [Signal::TTIN, Signal::TTOU].iter().any(|it| it.as_raw() == number);
+                if let Some(sender) = programs.running.get(&pid).filter(|_| wants_terminal) {
+                    sender.send_replace(ended);
+                }
+                continue;
+            }
             let Some(sender) = programs.running.remove(&pid) else { continue };
-            sender.send_replace(Some(ExitStatus::from_raw(status.as_raw())));
+            sender.send_replace(ended);
             if let Some(guard) = &mut programs.guard {
                 guard.forget(pid);
             }

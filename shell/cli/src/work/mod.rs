@@ -202,6 +202,11 @@ impl Runner {
                 };
             }
         };
+        if status.stopped_signal().is_some() {
+            program.kill().await;
+            return Err(program
+                .error("the program has tried to use the terminal, as for a prompt, which a job cannot"));
+        }
         program.drain().await;
         if status.success() {
             program.leave();

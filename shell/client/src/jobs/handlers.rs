@@ -179,6 +179,11 @@ impl Handlers {
         }
     }
 
+    /// Drops all handlers, and waits for those that block their threads.
+    pub async fn shut_down(&mut self) {
+        self.tasks.shutdown().await;
+    }
+
     /// Does everything that is due, and returns the next time at which something is due.
     pub fn poll(&mut self, now: Instant) -> Option<Instant> {
         while let Some(end) = self.tasks.try_join_next_with_id() {

@@ -39,7 +39,10 @@ pub(super) fn run<'a>(
         });
         let ((stopper, caller), (outcome, mut ended)) = (mpsc::channel(1), oneshot::channel());
         let (runtime, follows_signals) = (Handle::current(), stop.is_none());
-        let body = move || drop(outcome.send(work(worker, handler, runtime, caller, follows_signals)));
+        let body = move || {
+            let handlers = Handlers::new(worker.clone(), handler, runtime, follows_signals);
+            work(worker, handlers, caller, follows_signals, outcome);
+        };
         std::thread::Builder::new().name("quorate-worker".to_owned()).spawn(body).map_err(not_started)?;
         loop {
             tokio::select! {
@@ -67,20 +70,28 @@ async fn stopped(stop: &mut Stop<'_>) {
 
 fn work(
     worker: Worker,
-    handler: Handler,
-    callers_runtime: Handle,
+    handlers: Handlers,
     caller: mpsc::Receiver<()>,
     follows_signals: bool,
-) -> Result<(), Error> {
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(not_started)?;
-    let result = runtime.block_on(async {
-        let signals = follows_signals.then(StopRequests::listen).transpose().map_err(not_started)?;
-        let handlers = Handlers::new(worker.clone(), handler, callers_runtime, follows_signals);
-        WorkLoop::new(worker, handlers)?.run(Stops { caller: Some(caller), signals }).await
+    outcome: oneshot::Sender<Result<(), Error>>,
+) {
+    let runtime = match Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return drop(outcome.send(Err(not_started(error)))),
+    };
+    runtime.block_on(async {
+        let signals = follows_signals.then(StopRequests::listen).transpose().map_err(not_started);
+        let (signals, mut work) =
+            match signals.and_then(|signals| Ok((signals, WorkLoop::new(worker, handlers)?))) {
+                Ok(started) => started,
+                Err(error) => return drop(outcome.send(Err(error))),
+            };
+        let mut stops = Stops { caller: Some(caller), signals };
+        drop(outcome.send(work.run(&mut stops).await));
+        work.outlast_handlers(stops).await;
     });
     // The lookup of a host's name can hang.
     runtime.shutdown_background();
-    result
 }
 
 fn not_started(error: io::Error) -> Error {

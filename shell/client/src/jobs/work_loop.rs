@@ -146,7 +146,7 @@ impl WorkLoop {
     }
 
     /// Returns once the worker has stopped.
-    pub async fn run(mut self, mut stops: Stops) -> Result<(), Error> {
+    pub async fn run(&mut self, stops: &mut Stops) -> Result<(), Error> {
         loop {
             let now = Instant::now();
             let due_at = self.handlers.poll(now);
@@ -175,6 +175,16 @@ impl WorkLoop {
                 Some(pending) = self.calls.recv() => self.handlers.push_result(pending),
                 () = sleep_until(wake_at) => {}
             }
+        }
+    }
+
+    /// A handler that still blocks after a signal keeps its runtime from ending. A further signal ends the process.
+    pub async fn outlast_handlers(&mut self, stops: Stops) {
+        let Some(mut signals) = stops.signals.filter(|_| self.handlers.is_interrupted) else { return };
+        tokio::select! {
+            biased;
+            () = self.handlers.shut_down() => {}
+            () = signals.recv() => std::process::exit(1),
         }
     }
 
@@ -358,7 +368,10 @@ impl WorkLoop {
         self.grace_ends_at.is_some_and(|end| is_done || end + LAST_RESULTS_MAX <= now)
     }
 
-    fn end(mut self) -> Result<(), Error> {
+    fn end(&mut self) -> Result<(), Error> {
+        // The jobs now send their own requests.
+        self.calls.close();
+        while self.calls.try_recv().is_ok() {}
         let detail = "the worker has stopped before the job's result had a response";
         let error = Error::new(Code::Unavailable, Applied::Unknown, detail, "expect the job to run again");
         let in_flight =
@@ -366,6 +379,6 @@ impl WorkLoop {
         for pending in in_flight.chain(std::mem::take(&mut self.handlers.results)) {
             self.give_up(pending, &error);
         }
-        self.error.map_or(Ok(()), Err)
+        self.error.take().map_or(Ok(()), Err)
     }
 }

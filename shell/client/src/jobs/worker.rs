@@ -150,7 +150,8 @@ impl Worker {
 
     /// Like [`Worker::run`], until the process gets a [request to stop](super::StopRequests). A second request ends the
     /// grace period. A handler's error waits for half a second, since the same stop may have ended its child process
-    /// first. The signals no longer end the process, also after the return.
+    /// first. As with any listener of Tokio, the signals no longer end the process, also after the return. If a
+    /// handler still blocks its thread after the stop, a further signal ends the process with code 1.
     ///
     /// # Errors
     /// As for [`Worker::run`].
