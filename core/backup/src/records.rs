@@ -74,7 +74,7 @@ pub struct Shard {
     /// Absent if the node ran release 0.3.0 or earlier.
     #[prost(message, optional, tag = "10")]
     pub origin: Option<Origin>,
-    /// The contract as JSON, if `contract` lacks fields that the backup's writer would have rejected.
+    /// The contract as JSON, in a backup of a command line up to 0.4.0, whose `contract` lacks fields.
     #[prost(string, optional, tag = "11")]
     pub whole_contract: Option<String>,
     /// The ID of the cut from which it was read; 0 without a cut.

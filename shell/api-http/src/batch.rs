@@ -191,8 +191,6 @@ fn request(part: BatchRequest, from: &HeaderMap, deadline: Instant) -> Result<Re
     (*request.uri_mut(), *request.method_mut()) = (uri, method(part.method));
     request.extensions_mut().insert(Deadline(deadline));
     let headers = request.headers_mut();
-    // With its time limit and no such header, the request could look like an older client's.
-    headers.insert(header::USER_AGENT, HeaderValue::from_static("batch"));
     for name in INHERITED {
         if let Some(value) = from.get(&name) {
             headers.insert(name, value.clone());

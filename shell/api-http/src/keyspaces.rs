@@ -20,7 +20,7 @@ use types::{
     contract::{Changes, KeyHash, check_name},
 };
 
-use super::{HttpProblem, RequestState, body, conditions, older_clients, options, params, path, receipt};
+use super::{HttpProblem, RequestState, body, conditions, options, params, path, receipt};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
     parameters::{DEADLINE, IF_MATCH, KEYSPACE, READ, SESSION},
@@ -95,13 +95,7 @@ pub(super) fn routes() -> Vec<Route> {
 async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let scope = read_scope(String::new(), &uri, &headers)?;
     let (answer, receipt) = state.node()?.catalog(scope, CatalogOp::List).await?;
-    let CatalogAnswer::Listed(mut found) = answer else { return Err(unexpected().into()) };
-    if let Some(release) = older_clients::strict_release(&headers) {
-        let misleads = older_clients::misleads_plan(&headers, &state.node()?.topology().borrow());
-        for keyspace in &mut found {
-            keyspace.contract = older_clients::listed(keyspace.contract, release, receipt.acks.of, misleads);
-        }
-    }
+    let CatalogAnswer::Listed(found) = answer else { return Err(unexpected().into()) };
     let keyspaces = found.into_iter().map(described).collect();
     let body = Keyspaces { keyspaces, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
@@ -110,11 +104,8 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
 /// `GET /v1/keyspaces/{keyspace}`.
 async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let scope = read_scope(path::keyspace_alone(&uri)?, &uri, &headers)?;
-    let (mut found, receipt) = state.node()?.keyspace(scope).await?;
+    let (found, receipt) = state.node()?.keyspace(scope).await?;
     let explanation = explained(planner::explain(&found.contract, receipt.acks.of));
-    if let Some(release) = older_clients::strict_release(&headers) {
-        found.contract = found.contract.seen_by(release);
-    }
     let body =
         KeyspaceDetails { keyspace: described(found), explanation, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
@@ -134,19 +125,13 @@ async fn create(
     let name = path::keyspace_alone(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let bytes = body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes;
-    let mut contract = if bytes.is_empty() { Contract::default() } else { parse(&bytes)? };
+    let contract = if bytes.is_empty() { Contract::default() } else { parse(&bytes)? };
     let time_left = || deadline.saturating_duration_since(Instant::now());
     let op = match conditions::of_contract(&headers)? {
         None => CatalogOp::Create(contract),
-        Some(version) => {
-            if let Some(release) = older_clients::release_with_hidden_fields(&headers) {
-                let (found, _) = state.node()?.keyspace(Scope::new(name.clone(), time_left())).await?;
-                contract = older_clients::completed(contract, &bytes, &found.contract, release);
-            }
-            CatalogOp::Alter { to: ContractChange::Whole(contract), version }
-        }
+        Some(version) => CatalogOp::Alter { to: ContractChange::Whole(contract), version },
     };
-    // Released clients differ in the hash that they give a balanced keyspace, so a request without one matches both.
+    // A repeated creation of a balanced keyspace without `hash` keeps the stored hash.
     let takes_any_hash = matches!(op, CatalogOp::Create(_))
         && contract.is_placed()
         && serde_json::from_slice::<serde_json::Value>(&bytes).is_ok_and(|named| named["hash"].is_null());

@@ -40,7 +40,6 @@ mod lost;
 mod metrics;
 mod nodes;
 mod old_side;
-mod older_clients;
 mod openapi;
 mod options;
 mod params;

@@ -25,7 +25,7 @@ use types::{
     limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX, SHARDS_MAX},
 };
 
-use super::{HttpProblem, RequestState, older_clients, options, params, past, path, positions, receipt};
+use super::{HttpProblem, RequestState, options, params, past, path, positions, receipt};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route,
     parameters::{DEADLINE, END, KEYSPACE, LIMIT, PREFIX, READ, REVISION, SESSION, START, flag, text},
@@ -153,10 +153,9 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let mark = if descending { DESCENDING_MARK } else { "" };
     let revisions = position.iter().filter(|_| keeps_moment).flat_map(|position| &position.0);
     let carried = String::from_iter(revisions.map(|revision| format!("{REVISION_MARK}{revision}")));
-    let show = if values && older_clients::recognizes_heads(&headers) { with_head } else { listed };
     let with_expiry = |item: Item| api::Item {
         expires: values && (item.expires || item.row.lease.is_some()),
-        ..show(item, values)
+        ..listed(item, values)
     };
     let page = Page {
         items: items.into_iter().map(with_expiry).collect(),
@@ -267,15 +266,6 @@ pub(super) fn listed(mut item: Item, values: bool) -> api::Item {
     if let Some(head) = item.redis_only.or_else(|| RedisOnly::of(&item.row.value)) {
         (item.row.value, item.value_bytes) = (head.notice().into(), head.value_bytes());
     }
-    as_stored(item, values)
-}
-
-fn with_head(mut item: Item, values: bool) -> api::Item {
-    item.row.value = older_clients::known_head(&item.row.value).unwrap_or(item.row.value);
-    as_stored(item, values)
-}
-
-fn as_stored(item: Item, values: bool) -> api::Item {
     api::Item {
         key_encoded: path::encode(&item.key),
         key: item.key.into(),

@@ -139,10 +139,7 @@ async fn write(
     let options = options::of_write(&mut query, &headers)?;
     query.end("ack")?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
-    let mut node = state.node()?;
-    if crate::older_clients::rewinds_by_number(&headers) {
-        node = node.checking_own_rewinds();
-    }
+    let node = state.node()?;
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let RewindRequest { shard, to, from, drop_leases, keys } = txn::parse_object(&document.bytes)?;
     let keys = keys.into_iter().map(|key| key.0).collect();

@@ -18,10 +18,7 @@ use tokio::{
     task::block_in_place,
     time::Instant,
 };
-use types::{
-    ClusterId, ErrorCode, Problem, SessionToken,
-    contract::{ReleaseNumber, Replication},
-};
+use types::{ClusterId, ErrorCode, Problem, SessionToken, contract::Replication};
 
 use crate::{calls::ServerCalls, cluster::origin};
 
@@ -43,8 +40,6 @@ pub struct ShardRequest {
     pub shard: u32,
     /// The format whose kinds of sections the client reads.
     pub format: u32,
-    /// The client's release, if it rejects the contract fields of later releases.
-    pub strict_release: Option<ReleaseNumber>,
     /// Whether the node sends its own copy, without asking a majority.
     pub is_eventual: bool,
     /// The users of the etcd API.
@@ -74,8 +69,7 @@ async fn stream(
     deadline: Instant,
     place: OwnedSemaphorePermit,
 ) -> Result<SectionStream, Problem> {
-    let ShardRequest { cluster, keyspace, shard, format, strict_release, is_eventual, users, known, fork } =
-        request;
+    let ShardRequest { cluster, keyspace, shard, format, is_eventual, users, known, fork } = request;
     let needs = [Need::Copy(keyspace.clone().into())];
     let (node, runtime) = (node.under(needs.to_vec()), Handle::current());
     let calls = ServerCalls::new(node.clone());
@@ -118,7 +112,6 @@ async fn stream(
             shard,
             view: &view,
             format,
-            strict_release,
             users,
             known: &known,
             authority,

@@ -34,21 +34,10 @@ pub fn export_shard(
         _ => None,
     };
     let authority = Authority::Stopped { unconfirmed_entries };
-    ShardExport {
-        keyspace,
-        shard,
-        view: &view,
-        format: FORMAT,
-        strict_release: None,
-        users,
-        known,
-        authority,
-        origin,
-        cut: None,
-    }
-    .run(emit)
-    .now_or_never()
-    .expect("a stopped node asks no majority")
+    ShardExport { keyspace, shard, view: &view, format: FORMAT, users, known, authority, origin, cut: None }
+        .run(emit)
+        .now_or_never()
+        .expect("a stopped node asks no majority")
 }
 
 /// Emits the sections of the whole cluster.

@@ -10,10 +10,7 @@ use futures_util::future::LocalBoxFuture;
 use node::backup::ShardView;
 use prost::Message;
 use storage::{ReadRows, StoreError};
-use types::{
-    Contract, ErrorCode, Problem,
-    contract::{ReleaseNumber, Replication},
-};
+use types::{ErrorCode, Problem, contract::Replication};
 
 use crate::{
     majority::Majority,
@@ -77,8 +74,6 @@ pub struct ShardExport<'a> {
     pub view: &'a ShardView,
     /// The format whose kinds of sections the receiver reads.
     pub format: u32,
-    /// The client's release, if it rejects the contract fields of later releases.
-    pub strict_release: Option<ReleaseNumber>,
     /// The users of the etcd API.
     pub users: Option<Vec<u8>>,
     /// Digests of the closed segments that the receiver has.
@@ -131,13 +126,6 @@ pub(crate) fn emit_all(
     records.finish()
 }
 
-/// The contract that an older command line can parse, and with which it can create a keyspace. A keyspace on all voters
-/// cannot have the number of replicas of a balanced keyspace.
-fn readable_by(contract: Contract, release: ReleaseNumber) -> Contract {
-    let seen = contract.seen_by(release);
-    Contract { replicas: seen.replicas.filter(|_| seen.placement == contract.placement), ..seen }
-}
-
 impl<'a> ShardExport<'a> {
     /// Emits all sections of the shard. The future blocks on the disk, and waits only for a majority.
     pub fn run(self, emit: Emit<'a>) -> LocalBoxFuture<'a, Result<(), ExportError>> {
@@ -184,13 +172,10 @@ impl<'a> ShardExport<'a> {
                 lacks_causes: replication == Replication::Leaderless && view.lacks_causes()?,
             })
         };
-        let json = |contract: Contract| serde_json::to_string(&contract).expect("a contract is plain data");
-        let readable =
-            self.strict_release.map_or(view.contract, |release| readable_by(view.contract, release));
         Ok(Shard {
             keyspace: self.keyspace.to_owned(),
-            contract: json(readable),
-            whole_contract: (readable != view.contract).then(|| json(view.contract)),
+            contract: serde_json::to_string(&view.contract).expect("a contract is plain data"),
+            whole_contract: None,
             nodes: view.nodes,
             shard: self.shard,
             revision: state.revision,

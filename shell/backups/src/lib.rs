@@ -11,7 +11,6 @@ mod calls;
 mod export;
 mod first_format;
 mod generation;
-mod hidden_fields;
 mod majority;
 mod notes;
 mod numbers;

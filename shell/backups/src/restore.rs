@@ -13,7 +13,7 @@ use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, Re
 use quorate_api::backup::SectionReport;
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem,
-    contract::{Read, ReleaseNumber, Replication},
+    contract::{Read, Replication},
     lease::{CHOSEN_LEASES_END, LEASE_ID_MAX},
     limits::SHARDS_MAX,
     shard::client_name,
@@ -21,7 +21,7 @@ use types::{
 
 use crate::{
     calls::{NodeCalls, WriteCount, unexpected},
-    hidden_fields, offsets,
+    offsets,
     plan::saved_contract,
     state::{idempotency, keys, leaderless, leases, paxos, provisional, redis, streams},
 };
@@ -48,8 +48,6 @@ pub struct Target<'a> {
     pub backup: String,
     /// Whether existing users and streams are replaced.
     pub replace: bool,
-    /// The client's release, if it rejects the contract fields of later releases.
-    pub strict_release: Option<ReleaseNumber>,
     /// Whether shard 0 is known to have been read before the other shards, as `quorate backup` reads it.
     pub is_read_in_order: bool,
     /// The deadline for the whole section, by [`NodeCalls::now`].
@@ -88,7 +86,7 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
         )));
     }
     match section.kind() {
-        Kind::Shard => return take_head(target, &info, section, skipped).await.map(|()| 1),
+        Kind::Shard => return take_head(target, &info, section).await.map(|()| 1),
         Kind::End => {
             report.changes = target.finish(&info).await?;
             return Ok(1);
@@ -130,34 +128,19 @@ async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -
 }
 
 /// Begins the restore of a shard.
-async fn take_head(
-    target: &Target<'_>,
-    info: &KeyspaceInfo,
-    section: &Section,
-    skipped: &mut Vec<String>,
-) -> Result<(), Problem> {
+async fn take_head(target: &Target<'_>, info: &KeyspaceInfo, section: &Section) -> Result<(), Problem> {
     let head: Shard = section.record().map_err(damaged)?;
     let is_raft = info.contract.replication == Replication::Raft;
     // A head that a client has made itself has no contract.
     let text = Some(head.whole_contract.as_ref().unwrap_or(&head.contract)).filter(|text| !text.is_empty());
-    let saved = text.map(|text| saved_contract(&target.keyspace, text)).transpose()?;
+    if let Some(text) = text {
+        saved_contract(&target.keyspace, text)?;
+    }
     target.node.admit_restore(target, is_raft).await?;
     target.begin(info).await?;
     target.adopt_generation(&head).await?;
-    if let (Some(saved), Some(release), Some(_)) = (saved, target.strict_release, &head.whole_contract) {
-        skipped.extend(Box::pin(hidden_fields::restore(target, info, saved, release)).await?);
-        // The keyspace may have been created again, and the mark names its group.
-        target.begin(&target.info().await?).await?;
-    }
     if !is_raft {
         return Ok(());
-    }
-    // An older command line cannot ask for consent, and has already deleted the old data.
-    if target.strict_release.is_some() && head.is_crossed && head.cut == 0 {
-        skipped.push(format!(
-            "perhaps parts of transactions across shards, since shard {} was saved without a cut",
-            head.shard
-        ));
     }
     if head.local.is_some() {
         target.note(|notes| notes.local_copies.extend([(target.shard, head.node)])).await?;
@@ -237,7 +220,6 @@ impl<'a> Target<'a> {
             shard: 0,
             backup,
             replace: false,
-            strict_release: None,
             is_read_in_order: false,
             deadline: node.now() + time_limit,
             is_admin: false,

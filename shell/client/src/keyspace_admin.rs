@@ -288,7 +288,9 @@ impl Keyspace {
         replace: bool,
         section: Bytes,
     ) -> WriteCall<SectionRestored> {
-        let outgoing = Outgoing { body: section, ..self.unkeyed(Class::Write, Method::POST, "restore") };
+        let mut outgoing = Outgoing { body: section, ..self.unkeyed(Class::Write, Method::POST, "restore") };
+        // `quorate backup` reads shard 0 first.
+        outgoing.ask("in_order", "true");
         self.client
             .administer(outgoing)
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))

@@ -198,11 +198,6 @@ impl NodeHandle {
         NodeHandle { node: self.node.clone(), pass: self.pass.under(needs), ..*self }
     }
 
-    /// A handle whose rewinds may empty a protected keyspace with several shards, since the client checks its plan.
-    pub fn checking_own_rewinds(&self) -> NodeHandle {
-        NodeHandle { node: self.node.clone(), pass: self.pass.checking_own_rewinds(), ..*self }
-    }
-
     /// Checks the permissions of a call that never reaches the node. A denial is audited.
     pub async fn check(&self, needs: &[Need<'_>]) -> Result<(), Problem> {
         self.pass.check("use", needs).await

@@ -2,7 +2,7 @@
 //! console's form all read [`FIELDS`].
 
 use super::{
-    Ack, Collections, KeyHash, OnPartition, Placement, Read, Reconcile, ReleaseNumber, Replication, Values,
+    Ack, Collections, KeyHash, OnPartition, Placement, Read, Reconcile, Replication, Values,
     parse::{FieldType, FieldValue, UntypedValue},
 };
 use crate::versions::Feature;
@@ -25,8 +25,6 @@ pub struct Field {
     /// Feature that every value but the default needs. Earlier releases reject the field's name, so the default is
     /// never written.
     pub needs: Option<Feature>,
-    /// First release whose command line may see the field; `None` if all may. Each field with `needs` has one.
-    pub since: Option<ReleaseNumber>,
     pub(super) get: fn(&Contract) -> FieldValue,
     pub(super) set: fn(&mut Contract, UntypedValue) -> Result<(), String>,
 }
@@ -88,7 +86,6 @@ macro_rules! contract {
                 unset: None,
                 fixed: None,
                 needs: None,
-                since: None,
                 get: |contract| contract.$name.value(),
                 set: |contract, value| <$type>::parse(stringify!($name), value).map(|value| contract.$name = value),
             };
@@ -135,17 +132,17 @@ contract! {
     /// can merge.
     reconcile: Option<Reconcile> = None, "Reconcile", unset: "default";
     /// With counters and Raft: minimum below which no write lowers a counter.
-    at_least: Option<u64> = None, "Minimum of counters", unset: "none", needs: Feature::Degrade, since: [0, 2, 0];
+    at_least: Option<u64> = None, "Minimum of counters", unset: "none", needs: Feature::Degrade;
     /// Storage of Redis' large hashes, sets and sorted sets: one value each, or pages, which make changes cheap.
-    collections: Collections = Collections::Whole, "Redis collections", needs: Feature::Pages, since: [0, 3, 0];
+    collections: Collections = Collections::Whole, "Redis collections", needs: Feature::Pages;
     /// Size of all stored data, including streams and the history, at which new data is rejected, in bytes.
-    disk_quota_bytes: Option<u64> = None, "Disk quota", unset: "none", needs: Feature::DiskQuota, since: [0, 5, 0];
+    disk_quota_bytes: Option<u64> = None, "Disk quota", unset: "none", needs: Feature::DiskQuota;
     /// Hash that maps keys to shards. With slots, clients send requests to each shard's leader, as in Redis Cluster.
-    hash: KeyHash = KeyHash::Xxh3, "Hash of keys", needs: Feature::Slots, since: [0, 4, 0],
+    hash: KeyHash = KeyHash::Xxh3, "Hash of keys", needs: Feature::Slots,
         fixed: "keys would have to move between shards";
     /// Nodes that keep each Raft shard: all voters, or as many nodes as `replicas` says, balanced over the cluster.
-    placement: Placement = Placement::Voters, "Placement", needs: Feature::Placement, since: [0, 4, 0],
+    placement: Placement = Placement::Voters, "Placement", needs: Feature::Placement,
         fixed: "replicas would have to move, which `quorate keyspace place` does";
     /// Whether a keyspace with the name redis-N is database N of the Redis API, on nodes without a list of databases.
-    redis_database: bool = false, "Redis database", needs: Feature::RedisDatabases, since: [0, 4, 0];
+    redis_database: bool = false, "Redis database", needs: Feature::RedisDatabases;
 }

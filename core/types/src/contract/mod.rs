@@ -4,14 +4,12 @@
 mod alter;
 mod check;
 mod fields;
-mod hidden;
 mod parse;
 mod support;
 
 pub use alter::Changes;
 pub use check::Refusal;
 pub use fields::{Contract, FIELDS, Field, FieldKind};
-pub use hidden::ReleaseNumber;
 pub use support::UnsupportedSetting;
 
 use std::fmt;

@@ -164,29 +164,3 @@ fn defaults_from_the_cluster_size_make_no_difference() {
     assert_ne!(spelled.resolved(5), Contract::default().resolved(5));
     assert_eq!(spelled.differences(&Contract { replicas: Some(5), ..spelled }), ["replicas: 3 -> 5"]);
 }
-
-/// A field without its release would reach the command lines that reject it.
-#[test]
-fn each_later_field_names_the_first_release_that_knows_it() {
-    const FIELDS_OF_FIRST_RELEASE: usize = 14;
-    assert_eq!(FIELDS.iter().filter(|field| field.since.is_none()).count(), FIELDS_OF_FIRST_RELEASE);
-    for field in FIELDS {
-        // Only a field with a feature is omitted at its default.
-        assert_eq!(field.since.is_some(), field.needs.is_some(), "{}", field.name);
-        let Some((since, feature)) = field.since.zip(field.needs) else { continue };
-        for release in types::versions::RELEASES {
-            let number: Vec<u32> = release.name.split('.').map(|part| part.parse().unwrap()).collect();
-            assert_eq!(since[..] <= number[..], feature.since() <= release.version, "{}", field.name);
-        }
-    }
-}
-
-#[test]
-fn a_change_keeps_the_hidden_fields_that_it_does_not_name() {
-    let whole = Contract { collections: Collections::Paged, redis_database: true, ..Contract::default() };
-    let seen = whole.seen_by([0, 3, 0]);
-    assert_eq!(seen, Contract { redis_database: false, ..whole });
-    assert_eq!(whole.seen_by([0, 4, 0]), whole);
-    assert_eq!(seen.with_hidden_of(&whole, [0, 3, 0], |_| false), whole);
-    assert_eq!(seen.with_hidden_of(&whole, [0, 3, 0], |name| name == "redis_database"), seen);
-}

@@ -25,7 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use types::{ErrorCode, Problem};
 
 use crate::{
-    HttpProblem, RequestState, body, older_clients, params, path,
+    HttpProblem, RequestState, body, params, path,
     route::{
         Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
         parameters::{DEADLINE, KEYSPACE, SHARD},
@@ -47,6 +47,13 @@ const REPLACE: Parameter = Parameter::query(
     "replace",
     || json!({"type": "boolean"}),
     "Whether to replace existing streams, and existing users of the etcd API.",
+);
+
+const IN_ORDER: Parameter = Parameter::query(
+    "in_order",
+    crate::route::parameters::flag,
+    "Whether the backup has read shard 0 before the other shards. An offset beyond its partition's end was then \
+     committed on purpose, and is kept.",
 );
 
 const RESHARD: Parameter = Parameter::query(
@@ -101,7 +108,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "restoreSection",
             restore_summary,
         )
-        .parameters(&[KEYSPACE, BACKUP, REPLACE, SHARD, DEADLINE, RESHARD])
+        .parameters(&[KEYSPACE, BACKUP, REPLACE, IN_ORDER, SHARD, DEADLINE, RESHARD])
         .body(Content::bytes("One section, exactly as it is stored in the backup file."))
         .response(200, Content::json::<SectionReport>("The records were restored."))
         .errors(WRITE_ERRORS)
@@ -157,17 +164,8 @@ async fn read_increment(
             "use another node, or wait until a backup ends",
         )
     })?;
-    let request = ShardRequest {
-        cluster: state.cluster(),
-        keyspace,
-        shard,
-        format,
-        strict_release: older_clients::strict_release(&headers),
-        is_eventual,
-        users,
-        known,
-        fork,
-    };
+    let request =
+        ShardRequest { cluster: state.cluster(), keyspace, shard, format, is_eventual, users, known, fork };
     let stream = backup_service::export_shard(&node, request, deadline, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
     Ok((
@@ -207,8 +205,9 @@ async fn restore(
     let shard = query.shard()?;
     let backup = backup_id(&mut query)?;
     let replace = query.flag("replace")?;
+    let is_read_in_order = query.flag(IN_ORDER.name)?;
     let reshard = query.revision("reshard")?;
-    query.end("backup, shard, replace, reshard")?;
+    query.end("backup, shard, replace, in_order, reshard")?;
     let node = state.node()?;
     node.check(&[Need::Admin(keyspace.as_str().into())]).await?;
     let body = body::read(&state, &headers, body, deadline, CONTENT_BYTES_MAX).await?;
@@ -224,10 +223,6 @@ async fn restore(
             changes: Vec::new(),
         }));
     }
-    let strict_release = older_clients::strict_release(&headers);
-    // The sections do not say when they were read, and another client may have fetched the shards in any order.
-    let is_read_in_order = strict_release.is_some()
-        || headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"quorate/"));
     let (node, keyspace) = match reshard {
         Some(number) => (
             node.under(vec![Need::Admin(keyspace.clone().into())]),
@@ -236,13 +231,7 @@ async fn restore(
         None => (node, keyspace),
     };
     let node = ServerCalls::new(node);
-    let target = Target {
-        shard,
-        replace,
-        strict_release,
-        is_read_in_order,
-        ..node.target(keyspace, backup, deadline)
-    };
+    let target = Target { shard, replace, is_read_in_order, ..node.target(keyspace, backup, deadline) };
     Ok(Json(backups::restore_shard(&target, section).await?))
 }
 

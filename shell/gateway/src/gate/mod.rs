@@ -121,12 +121,11 @@ pub(crate) struct Pass {
     caller: Caller,
     /// Permissions that replace those of the caller's requests.
     under: Option<Arc<[Need<'static>]>>,
-    checks_own_rewinds: bool,
 }
 
 impl Pass {
     pub(crate) fn new(gate: Arc<Gate>, caller: Caller) -> Pass {
-        Pass { gate, caller, under: None, checks_own_rewinds: false }
+        Pass { gate, caller, under: None }
     }
 
     pub(crate) fn caller(&self) -> &Caller {

@@ -11,11 +11,6 @@ use types::{Problem, contract::Read};
 use super::Pass;
 
 impl Pass {
-    /// The same caller, who checks the protection of a keyspace with several shards before a rewind.
-    pub(crate) fn checking_own_rewinds(&self) -> Pass {
-        Pass { checks_own_rewinds: true, ..self.clone() }
-    }
-
     /// Whether a rewind names all keys of a keyspace, and returns their shard to a revision without keys.
     pub(super) async fn is_emptied_by(
         &self,
@@ -24,7 +19,7 @@ impl Pass {
         deadline: Instant,
     ) -> Result<bool, Problem> {
         let shards = self.gate.link.view().contract(keyspace).map_or(1, |contract| contract.shards);
-        if shards > 1 && self.checks_own_rewinds || rewind.shard >= shards {
+        if rewind.shard >= shards {
             return Ok(false);
         }
         let own = (shards > 1).then_some(rewind.shard);

@@ -5,7 +5,6 @@ mod backups;
 mod folders;
 mod keyspaces;
 mod locks;
-mod older_clients;
 mod pages;
 mod restores;
 

@@ -10,7 +10,6 @@ use super::{Running, get, json, node, problem, put, send};
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
 const JSON: Headers<'_> = &[("content-type", "application/json")];
-const OLDER: Headers<'_> = &[("user-agent", "quorate/0.3.0")];
 
 async fn change(node: &Running, method: Method, path: &str, body: Value) -> Value {
     let response = send(node, method, &format!("/v1/keyspaces/{path}"), JSON, body.to_string().into()).await;
@@ -22,8 +21,8 @@ async fn show(node: &Running, path: &str) -> Value {
     json(get(node, &format!("/v1/keyspaces/{path}"), &[]).await).await
 }
 
-async fn back_up(node: &Running, keyspace: &str, query: &str, headers: Headers<'_>) -> Vec<Section> {
-    let response = get(node, &format!("/v1/keyspaces/{keyspace}/backup?format=2&{query}"), headers).await;
+async fn back_up(node: &Running, keyspace: &str, query: &str) -> Vec<Section> {
+    let response = get(node, &format!("/v1/keyspaces/{keyspace}/backup?format=2&{query}"), &[]).await;
     assert_eq!(response.status(), 200);
     let mut sections = Sections::of_part();
     sections.push(&response.bytes().await.unwrap());
@@ -76,12 +75,12 @@ async fn a_group_skips_no_new_record_after_the_restore_of_offsets_ahead_of_their
     change(&node, Method::PUT, "wide", json!({"shards": 2})).await;
     change(&node, Method::PUT, "wide/streams/orders", json!({"partitions": 2, "spread": true})).await;
     append_to_both(&node, "wide", "early").await;
-    let lagging = back_up(&node, "wide", "shard=1&read=eventual", &[]).await;
-    let confirmed = back_up(&node, "wide", "shard=1", &[]).await;
+    let lagging = back_up(&node, "wide", "shard=1&read=eventual").await;
+    let confirmed = back_up(&node, "wide", "shard=1").await;
     append_to_both(&node, "wide", "late").await;
     let offsets = [0, 1].map(|partition| json!({"stream": "orders", "partition": partition, "next": 2}));
     change(&node, Method::PUT, "wide/groups/billing/offsets", json!({"offsets": offsets})).await;
-    let first = back_up(&node, "wide", "shard=0", &[]).await;
+    let first = back_up(&node, "wide", "shard=0").await;
 
     for (name, shards, end) in [
         ("lagging", &[&first, &lagging][..], 1),
@@ -100,10 +99,14 @@ async fn a_group_skips_no_new_record_after_the_restore_of_offsets_ahead_of_their
     }
     // The command line reads shard 0 first, so with a majority its offset counts as committed ahead on purpose.
     change(&node, Method::PUT, "ahead", json!({"shards": 2})).await;
-    assert_eq!(
-        restore(&node, "ahead", &[&first, &confirmed], &[("user-agent", "quorate/0.5.0")]).await,
-        Vec::<String>::new()
-    );
+    let end = vec![Section::of(Kind::End, &End::default())];
+    for (shard, sections) in [(0, &first), (1, &confirmed), (0, &end)] {
+        let path = format!("/v1/keyspaces/ahead/restore?backup=ab&shard={shard}&in_order=true");
+        for section in sections {
+            let report = json(send(&node, Method::POST, &path, &[], section.encode()).await).await;
+            assert_eq!(report["changes"], json!([]), "{report}");
+        }
+    }
     node.stop().await;
 }
 
@@ -116,7 +119,7 @@ async fn a_reservation_returns_only_if_the_backup_has_the_spends_of_its_disk() {
     change(&node, Method::POST, "stock/values/pen", json!({"operations": [{"increment": {"by": 100}}]}))
         .await;
     change(&node, Method::POST, "stock/reservations/pen", json!({"reserve": 30})).await;
-    let mut sections = back_up(&node, "stock", "shard=0", &[]).await;
+    let mut sections = back_up(&node, "stock", "shard=0").await;
     assert_eq!(restore(&node, "whole", &[&sections], &[]).await, Vec::<String>::new());
 
     let end = sections.iter_mut().find(|section| section.kind() == Kind::ProvisionalEnd).unwrap();
@@ -173,40 +176,6 @@ async fn a_list_of_contents_is_accepted_or_refused_before_any_deletion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_restore_of_an_older_command_line_gets_the_hidden_fields_from_the_backup() {
-    let (_directory, node) = node().await;
-    change(&node, Method::PUT, "slots", json!({"shards": 2, "hash": "slots"})).await;
-    for number in 0..8 {
-        change(&node, Method::PUT, &format!("slots/keys/{number}"), json!(number)).await;
-    }
-    let first = back_up(&node, "slots", "shard=0", OLDER).await;
-    let second = back_up(&node, "slots", "shard=1", OLDER).await;
-    let seen: Value = serde_json::from_str(&first[0].record::<Shard>().unwrap().contract).unwrap();
-    assert_eq!(seen.get("hash"), None);
-    for name in ["copy", "used"] {
-        change(&node, Method::PUT, name, seen.clone()).await;
-    }
-    restore(&node, "copy", &[&first, &second], OLDER).await;
-    assert_eq!(show(&node, "copy").await["contract"]["hash"], "slots");
-    for number in 0..8 {
-        assert_eq!(show(&node, &format!("copy/keys/{number}")).await, number);
-    }
-
-    change(&node, Method::PUT, "used/streams/orders", json!({})).await;
-    problem(send_section(&node, "used", 0, &first[0], OLDER).await, 400, "INVALID_ARGUMENT").await;
-    assert_eq!(get(&node, "/v1/keyspaces/used/streams/orders", &[]).await.status(), 200);
-
-    // The configuration prevents the deletion of `default`, but its only shard takes the keys of any hash.
-    change(&node, Method::PUT, "narrow", json!({"hash": "slots"})).await;
-    change(&node, Method::PUT, "narrow/keys/saved", json!(1)).await;
-    let only = back_up(&node, "narrow", "shard=0", OLDER).await;
-    let skipped = restore(&node, "default", &[&only], OLDER).await;
-    assert!(skipped[0].starts_with("hash = slots"), "{skipped:?}");
-    assert_eq!(show(&node, "default/keys/saved").await, 1);
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_idempotency_keys_of_a_paxos_keyspace_keep_their_owner() {
     let (_directory, node) = node().await;
     let mut logins = Vec::new();
@@ -230,7 +199,7 @@ async fn restored_idempotency_keys_of_a_paxos_keyspace_keep_their_owner() {
     for number in 0..=100 {
         assert!(write("seats", number).await.is_success());
     }
-    let sections = back_up(&node, "seats", "shard=0", &[]).await;
+    let sections = back_up(&node, "seats", "shard=0").await;
     restore(&node, "copy", &[&sections], &[("authorization", logins[1].as_str())]).await;
     for number in [0, 100] {
         assert_eq!(write("copy", number).await, 422, "{number}");

@@ -101,7 +101,6 @@ pub(super) async fn export(client: &Customer, shard: u32, source: Source) -> Res
         shard,
         view: &view,
         format: FORMAT,
-        strict_release: None,
         users: None,
         known: &BTreeSet::new(),
         authority,
