@@ -289,8 +289,8 @@ impl ShardView {
     /// When the row cannot be read.
     pub fn cluster_version(&self) -> Result<u32, StoreError> {
         let row = self.rows.get(GroupId::META, &records::version_key())?;
-        let recorded = row.map_or(Ok(types::versions::FIRST), |row| records::decode_version(&row.value));
-        recorded.map_err(|reason| self.corrupt(reason))
+        let recorded = records::recorded_version(row.as_ref()).map_err(|reason| self.corrupt(reason))?;
+        Ok(recorded.max(types::versions::FLOOR))
     }
 
     /// Whether the values of a leaderless keyspace depend on changes that are not here.

@@ -14,6 +14,9 @@ use crate::{ErrorCode, Problem};
 /// The version without any [`Feature`]. A cluster that has recorded no version is at this one.
 pub const FIRST: u32 = 1;
 
+/// The lowest version at which a cluster runs, whichever version it has recorded. It is that of release 0.7.0.
+pub const FLOOR: u32 = 12;
+
 /// The newest version that this release knows. New clusters begin with it.
 pub const NEWEST: u32 = Feature::ALL[Feature::ALL.len() - 1].since();
 

@@ -3,16 +3,15 @@
 //! Guarantee G-VERSION: nothing is written in a format that the cluster's version does not allow. The version is never
 //! lowered, and only raised to one that every member knows.
 //!
-//! The meta group has the version in a row that releases of version 1 mistake for a keyspace which they cannot read.
-//! They stop at the entry that writes the row, and do not start from a checkpoint or snapshot that has it. Later
-//! releases stop with [`Fatal::ClusterVersion`] where the version is above theirs.
+//! The meta group has the version in a row. A release stops with [`Fatal::ClusterVersion`] where that version is above
+//! its own. A lower version counts as [`versions::FLOOR`]. A node records the floor at once, so that the nodes of release
+//! 0.7.0 agree, and no earlier release can return.
 //!
 //! Once a second every node sends its peers its release, and the newest version that it knows. Once all members have
 //! run a newer version for [`NodeConfig::finalize_after_s`], the meta group's leader raises the cluster's version. The
 //! leader measures this time itself and records it periodically, so that neither a change of leaders nor a change of
 //! the clock matters. The measurement restarts when a member reports an older version. Two rows hold the time and
-//! whether an operator holds the upgrade. They are facts ([`crate::catalog::facts`]), which leaders of version 1 record
-//! too.
+//! whether an operator holds the upgrade. They are facts ([`crate::catalog::facts`]).
 
 use std::collections::BTreeMap;
 
@@ -101,8 +100,10 @@ struct Report {
 /// The cluster's version, and how far the next upgrade is.
 #[derive(Debug)]
 pub(super) struct Upgrade {
-    /// The version in this node's replica of the meta group.
+    /// The version in this node's replica of the meta group, or the floor.
     version: u32,
+    /// Whether the meta group has rows, but has not recorded the floor.
+    is_below_floor: bool,
     /// Revision of the version's row; 0 if there is none.
     version_revision: u64,
     held: Record,
@@ -120,7 +121,8 @@ pub(super) struct Upgrade {
 impl Default for Upgrade {
     fn default() -> Upgrade {
         Upgrade {
-            version: versions::FIRST,
+            version: versions::FLOOR,
+            is_below_floor: false,
             version_revision: 0,
             held: Record::default(),
             ran: Record::default(),
@@ -139,14 +141,13 @@ impl Catalog {
         self.upgrade.version
     }
 
-    /// Records the release in a peer's heartbeat. Releases of version 1 send none.
+    /// Records the release in a peer's heartbeat.
     pub fn on_heartbeat(&mut self, now: Now, from: NodeId, heartbeat: &NodeHeartbeat) {
         self.on_release(now, from, heartbeat.newest_version, &heartbeat.release);
     }
 
     /// Records the release that a peer runs now.
     pub fn on_release(&mut self, now: Now, from: NodeId, newest_version: u32, release: &str) {
-        let newest_version = newest_version.max(versions::FIRST);
         let release = if release.len() <= RELEASE_BYTES_MAX { release.to_owned() } else { String::new() };
         self.upgrade
             .reports
@@ -163,7 +164,7 @@ impl Catalog {
     /// Follows the cluster's version in the meta group.
     pub(crate) fn follow_version(&mut self, config: &NodeConfig, store: &Store) -> Result<(), Fatal> {
         let row = store.get(GroupId::META, &records::version_key())?;
-        let recorded = row.as_ref().map_or(Ok(versions::FIRST), |row| records::decode_version(&row.value));
+        let recorded = records::recorded_version(row.as_ref());
         let found = recorded.map_err(|reason| Fatal::Recover { group: GroupId::META, reason })?;
         let newest = config.newest_version;
         if found > newest {
@@ -171,7 +172,8 @@ impl Catalog {
         }
         let held = store.get(GroupId::META, &facts::key(HELD))?;
         let ran = store.get(GroupId::META, &facts::key(RAN))?;
-        self.upgrade.version = found;
+        self.upgrade.version = found.max(versions::FLOOR);
+        self.upgrade.is_below_floor = found < versions::FLOOR && store.state(GroupId::META).revision > 0;
         self.upgrade.version_revision = revision_of(row.as_ref());
         self.upgrade.held = read(held.as_ref());
         self.upgrade.ran = read(ran.as_ref());
@@ -189,7 +191,7 @@ impl Catalog {
     ) -> bool {
         let newest = config.newest_version;
         let older = self.upgrade.reports.values().any(|report| report.newest_version < newest);
-        if newest == versions::FIRST || older || store.state(GroupId::META).revision > 0 {
+        if older || store.state(GroupId::META).revision > 0 {
             return true;
         }
         let meta = raft.meta().raft();
@@ -302,6 +304,8 @@ impl Catalog {
     ) -> Option<Option<Problem>> {
         let version = records::raises_version(command)?;
         Some(match version {
+            // No member that lacks the floor is connected, and none must be waited for.
+            Ok(versions::FLOOR) if self.upgrade.is_below_floor => None,
             Ok(version) if version > self.upgrade.version => {
                 self.refuse_version(now, config, topology, version)
             }
@@ -314,7 +318,7 @@ impl Catalog {
     }
 
     /// Counts for how long all members have run a pending upgrade. Returns the request that records this time, or that
-    /// finalizes the upgrade.
+    /// finalizes the upgrade, or that records the floor.
     pub fn tick_upgrade(
         &mut self,
         now: Now,
@@ -323,7 +327,8 @@ impl Catalog {
         raft: &RaftGroups,
     ) -> Option<Submission> {
         let newest = config.newest_version;
-        if self.upgrade.version >= newest || now.mono_ms < self.upgrade.looked_ms + LOOK_EVERY_MS {
+        let has_work = self.upgrade.version < newest || self.upgrade.is_below_floor;
+        if !has_work || now.mono_ms < self.upgrade.looked_ms + LOOK_EVERY_MS {
             return None;
         }
         // Time in which this node was paused is not counted.
@@ -331,6 +336,10 @@ impl Catalog {
         self.upgrade.looked_ms = now.mono_ms;
         if self.upgrade.changing {
             return None;
+        }
+        if self.upgrade.is_below_floor {
+            let command = records::raise_version(versions::FLOOR, self.upgrade.version_revision);
+            return Some(self.change_upgrade(now, command));
         }
         let ran = Some(self.upgrade.ran).filter(|ran| ran.version == newest).unwrap_or_default();
         if self.runs_older(config, topology) {
@@ -390,7 +399,7 @@ pub(crate) fn change_of(op: UpgradeOp, row: Option<&Row>, newest: u32) -> Result
     let revision = revision_of(row);
     match op {
         UpgradeOp::Finalize => {
-            let version = row.map_or(Ok(versions::FIRST), |row| records::decode_version(&row.value))?;
+            let version = records::recorded_version(row)?;
             Ok((version < newest).then(|| records::raise_version(newest, revision)))
         }
         UpgradeOp::Hold(hold) => {
@@ -416,8 +425,5 @@ fn read(row: Option<&Row>) -> Record {
 
 /// Adds this node's release and newest version to a heartbeat.
 pub(crate) fn with_release(config: &NodeConfig, heartbeat: NodeHeartbeat) -> NodeHeartbeat {
-    match config.newest_version {
-        versions::FIRST => heartbeat,
-        newest_version => NodeHeartbeat { newest_version, release: RELEASE.into(), ..heartbeat },
-    }
+    NodeHeartbeat { newest_version: config.newest_version, release: RELEASE.into(), ..heartbeat }
 }

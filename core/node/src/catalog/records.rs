@@ -6,7 +6,6 @@ use prost::Message;
 use storage::{ReadRows, Row, StoreError};
 use types::{
     Contract, GroupId, NodeId, Replica, ReplicaId, Topology, contract::Replication, limits::SHARDS_MAX,
-    versions,
 };
 
 use crate::{
@@ -88,6 +87,9 @@ pub(crate) fn version_key() -> Vec<u8> {
     keyspace_key(VERSION_NAME)
 }
 
+/// The version of a cluster that has recorded none.
+const UNRECORDED_VERSION: u32 = 1;
+
 /// The change that raises the cluster's version if its row still has this revision. Revision 0 requires that the row is
 /// absent.
 pub(crate) fn raise_version(version: u32, revision: u64) -> Command {
@@ -105,13 +107,21 @@ pub(crate) fn raises_version(command: &Command) -> Option<Result<u32, String>> {
     }
 }
 
+/// The version in its row, which may be below the floor. Release 0.1.0 had version 1, and no such row.
+///
+/// # Errors
+/// When it is damaged.
+pub(crate) fn recorded_version(row: Option<&storage::Row>) -> Result<u32, String> {
+    row.map_or(Ok(UNRECORDED_VERSION), |row| decode_version(&row.value))
+}
+
 /// The version in a record.
 ///
 /// # Errors
 /// When it is damaged.
-pub(crate) fn decode_version(bytes: &[u8]) -> Result<u32, String> {
+fn decode_version(bytes: &[u8]) -> Result<u32, String> {
     match VersionRecord::decode(bytes) {
-        Ok(record) if record.version > versions::FIRST => Ok(record.version),
+        Ok(record) if record.version > UNRECORDED_VERSION => Ok(record.version),
         Ok(record) => Err(format!("the cluster's version is recorded as {}", record.version)),
         Err(error) => Err(format!("the cluster's version cannot be read: {error}")),
     }

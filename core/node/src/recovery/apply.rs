@@ -11,6 +11,7 @@ use storage::{ReadRows, RecoveredWal, Store, StoreError};
 use types::{
     ClusterVersion, Feature, GroupId, LogPosition, Members, Replica,
     contract::{OnPartition, Replication},
+    versions,
 };
 
 use super::{
@@ -238,8 +239,8 @@ impl Survivor<'_> {
             plan.placements.iter().map(|(group, shard)| (placements::key(*group), placements::encode(shard))),
         );
         rows.extend(plan.floor.map(first_revisions::recovery_floor_row));
-        if !inspect::cluster_version(store)?.has(Feature::NodeChanges)
-            && let Command::Put { key, value, .. } = records::raise_version(Feature::NodeChanges.since(), 0)
+        if inspect::cluster_version(store)? < versions::FLOOR
+            && let Command::Put { key, value, .. } = records::raise_version(versions::FLOOR, 0)
         {
             rows.push((key, value));
         }

@@ -321,10 +321,11 @@ pub(super) fn keyspaces(store: &Store, topology: &Topology) -> Result<Vec<Keyspa
     Ok(found)
 }
 
-/// The cluster's version in the meta group's state. A version that this release does not know is an error.
+/// The version in the meta group's state, which may be below the floor. A version that this release does not know is
+/// an error.
 pub(super) fn cluster_version(store: &Store) -> Result<u32, Fatal> {
     let row = store.get(GroupId::META, &records::version_key())?;
-    let recorded = row.map_or(Ok(versions::FIRST), |row| records::decode_version(&row.value));
+    let recorded = records::recorded_version(row.as_ref());
     match recorded.map_err(|reason| Fatal::Recover { group: GroupId::META, reason })? {
         found if found > versions::NEWEST => Err(Fatal::ClusterVersion { found, newest: versions::NEWEST }),
         found => Ok(found),

@@ -180,12 +180,10 @@ impl Refusal {
             Refusal::RefusedByPeer(_) => RefusalKind::RefusedByPeer,
             Refusal::Mismatch(Mismatch::Members { .. }) => RefusalKind::OtherMembers,
             Refusal::Mismatch(Mismatch::PeerCopy { .. } | Mismatch::OwnCopy { .. }) => RefusalKind::OldCopy,
+            Refusal::Mismatch(Mismatch::PeerDisk { .. } | Mismatch::OwnDisk { .. }) => RefusalKind::OtherDisk,
             Refusal::Mismatch(
-                Mismatch::PeerDisk { .. } | Mismatch::OwnDisk { .. } | Mismatch::Silent { .. },
-            ) => RefusalKind::OtherDisk,
-            Refusal::Mismatch(Mismatch::PeerRelease { .. } | Mismatch::OwnRelease { .. }) => {
-                RefusalKind::NoCommonVersion
-            }
+                Mismatch::BelowFloor { .. } | Mismatch::PeerRelease { .. } | Mismatch::OwnRelease { .. },
+            ) => RefusalKind::NoCommonVersion,
             Refusal::Mismatch(_) => RefusalKind::NotMember,
             Refusal::Unrecorded(_) => RefusalKind::Unrecorded,
             Refusal::Crowded => RefusalKind::Crowded,

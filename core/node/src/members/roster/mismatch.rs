@@ -96,12 +96,12 @@ pub enum Mismatch {
         /// This node.
         node: NodeId,
     },
-    /// The peer's release does not report whether the peer is new.
+    /// The peer's release knows no version from [`versions::FLOOR`] on.
     #[error(
-        "this node has no data, and node {peer} runs an earlier release, which does not say whether it has any; upgrade node {peer}, or, if \
-         the cluster is new, start this node with --first-election"
+        "node {peer} runs a release before 0.7.0, which cannot run beside this release; upgrade all nodes to 0.7.0 \
+         first, or stop all nodes and start this release on their data directories"
     )]
-    Silent {
+    BelowFloor {
         /// The peer.
         peer: NodeId,
     },

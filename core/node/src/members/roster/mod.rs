@@ -34,7 +34,7 @@ use std::{
 };
 
 use storage::{OwnDisk, PeerRecords};
-use types::{Feature, KnownStart, NodeId, ReplicaId, StartHistory, Topology, disk::Contradiction, versions};
+use types::{KnownStart, NodeId, ReplicaId, StartHistory, Topology, disk::Contradiction, versions};
 use wire::{Hello, Introduction, joining::InvitationClaim};
 
 pub use crate::api::participation::Participation;
@@ -108,7 +108,7 @@ impl Roster {
             heard: BTreeSet::new(),
             peers: BTreeMap::new(),
             topology: Arc::new(Topology::founding(own.founders(&records))),
-            cluster_version: versions::FIRST,
+            cluster_version: versions::FLOOR,
             wall_ms: 0,
             claim: None,
             records,
@@ -224,20 +224,8 @@ impl Roster {
         if self.topology.is_retired(peer) {
             return Err(Mismatch::PeerRemoved { peer });
         }
-        let Some(said) = said else {
-            return if self.records.has_changed {
-                Err(Mismatch::PeerRelease {
-                    peer,
-                    required: self.cluster_version.max(Feature::NodeChanges.since()),
-                })
-            } else if self.is_new() {
-                // The peer cannot report whether it is new.
-                Err(Mismatch::Silent { peer })
-            } else if self.founders().contains(&peer) {
-                Ok(())
-            } else {
-                Err(Mismatch::Stranger { peer })
-            };
+        let Some(said) = said.filter(|said| said.cluster_version >= versions::FLOOR) else {
+            return Err(Mismatch::BelowFloor { peer });
         };
         if self.is_new() {
             self.apply_to(peer, said)?;

@@ -57,7 +57,7 @@ fn edit(member: &mut Roster, edit: impl FnOnce(&mut Topology)) {
     let mut next = member.topology().clone();
     edit(&mut next);
     next.revision += 1;
-    member.follow(&Arc::new(next), Feature::NodeChanges.since());
+    member.follow(&Arc::new(next), versions::FLOOR);
 }
 
 fn change(member: &mut Roster, change: &TopologyChange) {
@@ -133,6 +133,17 @@ fn a_token_admits_one_disk_within_its_time() {
 }
 
 #[test]
+fn a_peer_below_the_floor_is_refused() {
+    let mut member = inviting();
+    let mut old = hello(&joiner(9), member.node);
+    let refused = Err(Mismatch::BelowFloor { peer: NEW });
+    old.introduction.as_mut().unwrap().cluster_version = versions::FLOOR - 1;
+    assert_eq!(member.check_peer(0, NEW, &old), refused);
+    old.introduction = None;
+    assert_eq!(member.check_peer(0, NEW, &old), refused);
+}
+
+#[test]
 fn a_node_of_an_older_release_is_not_bound() {
     let (mut member, mut new) = (inviting(), joiner(9));
     let required = versions::NEWEST + 1;
@@ -204,7 +215,7 @@ fn emptied_founders_that_know_of_a_change_do_not_form_the_cluster_again() {
     let empty = |node: u8| emptied(node, false);
     let (mut member, mut new, mut first) = (inviting(), joiner(9), empty(1));
     admit(&mut member, &mut new);
-    new.follow(&member.topology, Feature::NodeChanges.since());
+    new.follow(&member.topology, versions::FLOOR);
     assert!(meet(&mut new, &mut first).iter().all(Result::is_err));
     // The other two would be a majority.
     let [mut second, mut third] = [0, 2].map(empty);
@@ -289,7 +300,7 @@ fn a_second_founding_is_refused_by_both_sides() {
     for has_changed in [false, true] {
         let (mut member, mut later, mut second) = (inviting(), joiner(9), second_founder());
         admit(&mut member, &mut later);
-        later.follow(&member.topology, Feature::NodeChanges.since());
+        later.follow(&member.topology, versions::FLOOR);
         if has_changed {
             // The second cluster has used the later node's ID, so its topology calls that node removed.
             edit(&mut second, |topology| topology.next_replica = ReplicaId(9));
@@ -308,7 +319,7 @@ fn a_second_founding_by_removed_founders_removes_no_node() {
     let (mut member, mut later, mut second) = (inviting(), joiner(9), second_founder());
     admit(&mut member, &mut later);
     remove(&mut member, NodeId(0));
-    later.follow(&member.topology, Feature::NodeChanges.since());
+    later.follow(&member.topology, versions::FLOOR);
     edit(&mut second, |topology| topology.next_replica = ReplicaId(9));
     // Each topology calls the other side removed, so neither side believes the other.
     let refused = [Err(Mismatch::PeerRemoved { peer: NodeId(0) }), Err(Mismatch::PeerRemoved { peer: NEW })];
@@ -320,7 +331,7 @@ fn a_second_founding_by_removed_founders_removes_no_node() {
 fn a_second_founding_is_refused_by_a_node_that_has_never_met_the_founder() {
     let mut member = founder(1);
     assert_eq!(meet(&mut member, &mut founder(0)), [Ok(()), Ok(())]);
-    member.follow(&inviting().topology, Feature::NodeChanges.since());
+    member.follow(&inviting().topology, versions::FLOOR);
     let mut later = joiner(9);
     admit(&mut member, &mut later);
     let refused = [Err(Mismatch::PeerFounding { peer: NodeId(0) }), Err(Mismatch::OwnFounding { by: NEW })];

@@ -224,7 +224,7 @@ impl Members {
         MemberState {
             node,
             state: match (&mismatch, connected) {
-                (Some(Mismatch::Silent { .. }) | None, false) => Participation::Down,
+                (None, false) => Participation::Down,
                 (Some(_), _) => Participation::Refused,
                 (None, true) => Participation::Active,
             },

@@ -232,7 +232,7 @@ pub fn hello(node: u64) -> Hello {
         node: NodeId(node),
         build: "test".into(),
         boot: 1,
-        introduction: None,
+        introduction: Some(disks(node, &[0, 1, 2]).introduce(NodeId(0))),
     }
 }
 
