@@ -298,8 +298,7 @@ mod tests {
             ..Contract::default()
         };
         for contract in [Contract::default(), full.resolved(3)] {
-            let described = &schemars::schema_for!(api::Contract).to_value()["properties"];
-            assert!(settings(contract).unknown.keys().all(|name| described.get(name).is_some()));
+            assert!(settings(contract).unknown.is_empty());
             let shared = serde_json::to_string(&settings(contract)).unwrap();
             assert_eq!(shared, serde_json::to_string(&contract).unwrap());
         }

@@ -17,7 +17,7 @@ use node::{
 };
 use quorate_api::{
     keyspaces::ShardLeaders,
-    status::{self as api, Status, StatusInDetail},
+    status::{self as api, Status},
 };
 use types::{
     NodeId, Timing, describe_shards,
@@ -38,7 +38,7 @@ pub(super) fn routes() -> Vec<Route> {
     let leaders_summary = "Show the leaders of a keyspace's shards, as this node knows them";
     vec![
         Route::new(Method::GET, "/v1/status", status, "getStatus", summary)
-            .response(200, Content::json::<StatusInDetail>("This node's view of the current state."))
+            .response(200, Content::json::<Status>("This node's view of the current state."))
             .errors(&[429, 503]),
         Route::new(Method::GET, "/v1/keyspaces/{keyspace}/leaders", leaders, "getLeaders", leaders_summary)
             .parameters(&[KEYSPACE])
@@ -65,7 +65,7 @@ fn leaders_of(status: &NodeStatus, keyspace: &str) -> Vec<Option<u64>> {
 }
 
 /// `GET /v1/status`.
-async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem> {
+async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let status = state.node()?.status().await?;
     let (disk_usage, waste_bytes) = (disk_space::usage(&status.disk), Some(status.disk.waste_bytes));
     let view = state.view()?;
@@ -80,11 +80,10 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
     let (lost_items, standby) = (Some(status.lost_items).filter(|items| *items > 0), standby(&status));
     let status = in_body(&state.api, status);
     let split = state.api.old_side.split(&status);
-    Ok(Json(StatusInDetail {
+    Ok(Json(Status {
         lost_items,
         keyspaces_with_conflicts,
         standby,
-        status,
         disk_usage,
         waste_bytes,
         data_nodes,
@@ -92,6 +91,7 @@ async fn status(state: RequestState) -> Result<Json<StatusInDetail>, HttpProblem
         health: health.map(|health| survey::split::overrule(health, split.as_ref())),
         split,
         reshards,
+        ..status
     }))
 }
 
@@ -115,7 +115,7 @@ pub(super) fn standby(status: &NodeStatus) -> Option<api::StandbyStatus> {
         switching: is_switching,
         time_ms,
         lag_ms,
-        nodes_needed: Some(nodes_needed as u64),
+        nodes_needed: nodes_needed as u64,
         joining: joining.into_iter().map(|node| node.0).collect(),
         slowest,
         partial,
@@ -124,7 +124,7 @@ pub(super) fn standby(status: &NodeStatus) -> Option<api::StandbyStatus> {
     })
 }
 
-/// This node's status, for clients and for peers.
+/// The part of this node's status that clients and peers both get.
 pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let state = &http.gateway;
     let has_leaders = status.settled_groups().all(|group| group.leader.is_some());
@@ -213,6 +213,16 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         groups: groups.into_iter().map(replicas::group).collect(),
         leaderless: leaderless.into_iter().map(replicas::leaderless).collect(),
         paxos: paxos.into_iter().map(replicas::paxos).collect(),
+        disk_usage: None,
+        waste_bytes: None,
+        data_nodes: Vec::new(),
+        shard_leaders: Default::default(),
+        health: None,
+        lost_items: None,
+        keyspaces_with_conflicts: BTreeSet::new(),
+        standby: None,
+        split: None,
+        reshards: Vec::new(),
     };
     let topology = state.view().ok().map(|view| view.topology().borrow().clone());
     let of_disks = |topology| survey::disks::warning(topology, &shards, &body.groups, &conditions.full);

@@ -53,21 +53,10 @@ pub struct KeptCut {
     pub shards: u32,
 }
 
-/// Result of restoring one section of a backup file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SectionRestored {
-    /// Number of restored records.
-    pub records: u64,
-    /// Keys that were not restored because their values exceed a limit. Each entry names the key and the limit.
-    pub skipped: Vec<String>,
-}
-
 /// Result of restoring one section of a backup file, with its effect on access control.
-// Programs may construct a `SectionRestored`, so that type cannot get a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "SectionRestored")]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct SectionReport {
+pub struct SectionRestored {
     /// Number of restored records.
     pub records: u64,
     /// A sentence about each record that was not restored, such as a key whose value exceeds a limit.

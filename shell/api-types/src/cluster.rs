@@ -14,6 +14,7 @@ use crate::{
 
 /// The state of all nodes and keyspaces, as one node has gathered it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ClusterStatus {
     /// Number of the node that gathered the state. Nodes on different sides of a partition report different states.
     pub observer: u64,
@@ -42,16 +43,6 @@ pub struct ClusterStatus {
     pub warnings: Vec<Warning>,
     /// Number of further warnings.
     pub warnings_omitted: u64,
-}
-
-/// The state of all nodes and keyspaces, as one node has gathered it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "ClusterStatus")]
-#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct ClusterInDetail {
-    /// The nodes and keyspaces.
-    #[serde(flatten)]
-    pub status: ClusterStatus,
     /// Further facts about each item of `keyspaces`, in the same order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keyspace_details: Vec<KeyspaceDetails>,

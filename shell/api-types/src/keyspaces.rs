@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use schemars::{JsonSchema, Schema};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::{receipt::Receipt, strict::given};
 
@@ -13,7 +13,6 @@ use crate::{receipt::Receipt, strict::given};
 /// The settings of a keyspace. A request omits the settings that keep their default or current value. A response omits
 /// the settings that are not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(transform = later_settings)]
 pub struct Contract {
     /// The replication protocol.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,29 +79,26 @@ pub struct Contract {
     /// 1.5 MiB. With `paged`, that limit is 2 KiB, which saves disk space. A response omits `whole`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub collections: Option<String>,
-    /// Settings of releases after 0.3.0, such as `redis_database`. They are kept, so that a program which writes the
-    /// contract back does not reset them.
+    /// Size of all stored data, including streams and the history, at which new data is rejected, in bytes. Null means
+    /// no limit, and a response omits it.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = u64::MAX), extend("nullable" = true))]
+    pub disk_quota_bytes: Option<Option<u64>>,
+    /// The hash that maps keys to shards. A response omits `xxh3`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hash: Option<String>,
+    /// The nodes that keep each Raft shard: all voters, or as many nodes as `replicas` says, balanced over the cluster.
+    /// A response omits `voters`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<String>,
+    /// Whether a keyspace with the name `redis-N` is database N of the Redis API. A response omits `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redis_database: Option<bool>,
+    /// The settings of later releases. They are kept, so that a program which writes the contract back does not reset
+    /// them.
     #[serde(flatten)]
     #[schemars(skip)]
     pub unknown: BTreeMap<String, Value>,
-}
-
-/// Describes the settings in [`Contract::unknown`]. Programs may construct a `Contract`, so it cannot get a field.
-fn later_settings(schema: &mut Schema) {
-    let description = "Size of all stored data, including streams and the history, at which new data is rejected, in \
-        bytes. Null means no limit, and a response omits it.";
-    schema.ensure_object()["properties"]["disk_quota_bytes"] = json!({
-        "description": description, "type": ["integer", "null"], "format": "uint64", "minimum": 0,
-        "maximum": u64::MAX, "nullable": true,
-    });
-    let description = "The hash that maps keys to shards. A response omits `xxh3`.";
-    schema.ensure_object()["properties"]["hash"] = json!({"description": description, "type": "string"});
-    let description = "The nodes that keep each Raft shard: all voters, or as many nodes as `replicas` says, balanced \
-        over the cluster. A response omits `voters`.";
-    schema.ensure_object()["properties"]["placement"] = json!({"description": description, "type": "string"});
-    let description = "Whether a keyspace with the name `redis-N` is database N of the Redis API. A response omits `false`.";
-    schema.ensure_object()["properties"]["redis_database"] =
-        json!({"description": description, "type": "boolean"});
 }
 
 /// A keyspace with its contract.
@@ -115,8 +111,6 @@ pub struct Keyspace {
     /// Version of the contract.
     pub version: u64,
     /// The keyspace's contract: its replication, consistency and durability settings.
-    ///
-    /// For Quorate's own command line and Rust client up to release 0.4, a read omits the fields of later releases.
     pub contract: Contract,
 }
 

@@ -3,9 +3,8 @@
 //!
 //! - **Requests are strict.** They reject unknown fields, and use the parsers in [`strict`].
 //! - **Responses are lenient.** They ignore unknown fields, and accept unknown words: an enum has a variant with
-//!   `#[serde(other)]` and `#[schemars(skip)]`. A field that an earlier release lacks has `#[serde(default)]`.
-//! - **Released types keep their fields and variants.** A new public struct or enum is `non_exhaustive`, so that it can
-//!   grow.
+//!   `#[serde(other)]` and `#[schemars(skip)]`. A field that release 0.7.0 lacks has `#[serde(default)]`.
+//! - **Types grow.** A new public struct or enum is `non_exhaustive`, and a new field never needs a second type.
 //!
 //! The OpenAPI document follows these rules:
 //!

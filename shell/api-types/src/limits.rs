@@ -6,8 +6,6 @@ pub const EXACT_MAX: u64 = (1 << 53) - 1;
 pub const RANGE_ITEMS_MAX: u32 = 1_000;
 /// Maximum number of compares in a transaction, and of operations in each of its branches.
 pub const TXN_LIST_MAX: usize = 1_024;
-/// The same limit up to release 0.4.0, and in the etcd API.
-pub const TXN_OPS_MAX: usize = 128;
 /// Maximum number of shards of a keyspace.
 pub const SHARDS_MAX: u32 = 64;
 /// Shortest time to live of a lease, in milliseconds.

@@ -1,7 +1,4 @@
 //! The nodes of the cluster, and changes of them.
-//!
-//! Each change has `dry_run` in its body, and not in its query. A node of an earlier release rejects an unknown field,
-//! but would ignore the parameter and make the change.
 
 use std::{fmt, ops::Not};
 
@@ -10,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{binary::Text, strict::whole_or_null};
 
-/// The nodes of the cluster, as one node knows them.
+/// The nodes of the cluster, as one node knows them. `waits` and `shards` need the permission `monitor` or `operate`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Nodes {
     /// All members and invited nodes, in the order of their numbers.
     pub nodes: Vec<Node>,
@@ -24,37 +22,6 @@ pub struct Nodes {
     /// Estimate of the completed part of the changes, from 0 to 1. The value is 1 if no change is under way.
     #[serde(default = "complete")]
     pub progress: f64,
-}
-
-impl Default for Nodes {
-    fn default() -> Nodes {
-        Nodes { nodes: Vec::new(), revision: 0, changing: false, progress: complete() }
-    }
-}
-
-impl Nodes {
-    /// The member or invited node with this number.
-    pub fn get(&self, node: u64) -> Option<&Node> {
-        self.nodes.iter().find(|listed| listed.node == node)
-    }
-
-    /// The completed part of a node's change; `None` once the change is complete, or the node is removed.
-    pub fn progress_of(&self, node: u64) -> Option<f64> {
-        self.get(node).filter(|listed| listed.changing).map(|listed| listed.progress)
-    }
-}
-
-fn complete() -> f64 {
-    1.0
-}
-
-/// The nodes of the cluster, with the details that need the permission `monitor` or `operate`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct NodesInDetail {
-    /// The nodes.
-    #[serde(flatten)]
-    pub cluster: Nodes,
     /// The conditions that the changes under way wait for; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<ChangeWait>,
@@ -79,12 +46,43 @@ pub struct NodesInDetail {
     pub demoted_nodes: Vec<u64>,
 }
 
-impl NodesInDetail {
+impl Default for Nodes {
+    fn default() -> Nodes {
+        Nodes {
+            nodes: Vec::new(),
+            revision: 0,
+            changing: false,
+            progress: complete(),
+            waits: Vec::new(),
+            shards: Vec::new(),
+            data_nodes: Vec::new(),
+            standby_nodes: Vec::new(),
+            standby_data_nodes: Vec::new(),
+            demoted_nodes: Vec::new(),
+        }
+    }
+}
+
+impl Nodes {
+    /// The member or invited node with this number.
+    pub fn get(&self, node: u64) -> Option<&Node> {
+        self.nodes.iter().find(|listed| listed.node == node)
+    }
+
+    /// The completed part of a node's change; `None` once the change is complete, or the node is removed.
+    pub fn progress_of(&self, node: u64) -> Option<f64> {
+        self.get(node).filter(|listed| listed.changing).map(|listed| listed.progress)
+    }
+
     /// The members and invited nodes that neither are standby nodes, nor become standby nodes.
     pub fn primary_side(&self) -> impl Iterator<Item = &Node> + Clone {
         let stands_by = |node: &u64| self.standby_nodes.contains(node) || self.demoted_nodes.contains(node);
-        self.cluster.nodes.iter().filter(move |listed| !stands_by(&listed.node))
+        self.nodes.iter().filter(move |listed| !stands_by(&listed.node))
     }
+}
+
+fn complete() -> f64 {
+    1.0
 }
 
 /// One condition that a change of nodes waits for.
@@ -275,18 +273,6 @@ pub struct NewNode {
     /// Checks the change and describes its result, but does not make it.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub dry_run: bool,
-}
-
-/// A request to invite a node.
-// Programs may construct a `NewNode`, so it cannot get a field.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "NewNode")]
-#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct NewNodeInDetail {
-    /// The part that release 0.3.0 accepts too.
-    #[serde(flatten)]
-    pub node: NewNode,
     /// Makes the node a data node, which keeps only shards of balanced keyspaces.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub data: bool,
@@ -294,18 +280,6 @@ pub struct NewNodeInDetail {
     /// a voter, or with `data` a data node.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub standby: bool,
-}
-
-impl NewNode {
-    /// The request to invite this node as a data node.
-    pub fn for_data(self) -> NewNodeInDetail {
-        NewNodeInDetail { node: self, data: true, standby: false }
-    }
-
-    /// The request to invite this node as a standby node. With `data`, it stands by as a data node.
-    pub fn for_standby(self, data: bool) -> NewNodeInDetail {
-        NewNodeInDetail { node: self, data, standby: true }
-    }
 }
 
 /// A request to change a node's addresses. An absent field keeps its value.
@@ -405,6 +379,7 @@ pub struct Replacement {
 
 /// The result of a change of nodes. The change is recorded, and the cluster carries it out in the background.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct NodeChange {
     /// Number of the node.
     pub node: u64,
@@ -432,16 +407,6 @@ pub struct NodeChange {
     /// The nodes after the change.
     #[serde(default)]
     pub cluster: Nodes,
-}
-
-/// The result of a change of nodes. The change is recorded, and the cluster carries it out in the background.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "NodeChange")]
-#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct NodeChangeInDetail {
-    /// The part that release 0.4.0 sends too.
-    #[serde(flatten)]
-    pub change: NodeChange,
     /// A sentence for each zone whose loss would stop shards once the change is complete, and for each node that
     /// lacks room for the replicas of a removed node. Further sentences name the stopped shards and the silent nodes
     /// that can delay a removal. Absent if there is none.

@@ -30,6 +30,7 @@ pub struct PlanRequest {
 
 /// The predicted behaviour of the cluster under faults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Prediction {
     /// The voters.
     pub nodes: Vec<u64>,
@@ -40,15 +41,6 @@ pub struct Prediction {
     /// Keyspaces that the planner does not support: they are leaderless, and have replicas on only some nodes or
     /// `on_partition = reject`.
     pub not_planned: Vec<String>,
-}
-
-/// A prediction, with the exceptions for single shards.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct PredictionInDetail {
-    /// The prediction for shards that are on all voters.
-    #[serde(flatten)]
-    pub prediction: Prediction,
     /// Sentences about shards that are on only some nodes, or still move; absent if the faults do not harm them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shard_risks: Vec<String>,

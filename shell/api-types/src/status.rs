@@ -16,6 +16,7 @@ use crate::{
 
 /// A node's view of itself and the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Status {
     /// Number of the node.
     pub node: u64,
@@ -74,17 +75,6 @@ pub struct Status {
     pub leaderless: Vec<LeaderlessStatus>,
     /// Replicas of Paxos keyspaces.
     pub paxos: Vec<PaxosStatus>,
-}
-
-/// A node's view of itself and the cluster.
-// Programs may construct a `Status` and its parts, so those types cannot get a field.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Status")]
-#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct StatusInDetail {
-    /// The part that release 0.3.0 sends too.
-    #[serde(flatten)]
-    pub status: Status,
     /// The content of the disk at the last checkpoint; absent until a checkpoint has measured it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_usage: Option<DiskUsage>,
@@ -148,9 +138,8 @@ pub struct StandbyStatus {
     /// Age of `time_ms`, in milliseconds; null without that time.
     pub lag_ms: Option<u64>,
     /// `time_ms` holds for a promotion of any set with so many of the standby nodes. A smaller set has only the time
-    /// of its own plan. Null from nodes before 0.7.0.
-    #[serde(default)]
-    pub nodes_needed: Option<u64>,
+    /// of its own plan.
+    pub nodes_needed: u64,
     /// The standby nodes that still make their first copy. `time_ms` is null meanwhile.
     #[serde(default)]
     pub joining: Vec<u64>,

@@ -6,10 +6,9 @@ use serde_json::{Value, json};
 use crate::{
     access::{NewUser, User},
     binary::Text,
-    keyspaces::{Contract, KeyspaceCreated},
+    keyspaces::KeyspaceCreated,
     problem::{Applied, Problem},
     receipt::{Guarantee, Receipt},
-    status::{DiskStatus, SpaceLevel},
     txn::{Txn, TxnAnswer, TxnResponse},
     values::{Operations, PageStart, ValueAnswer},
     watch::KeyEvent,
@@ -45,7 +44,7 @@ fn responses_may_have_unknown_fields_and_words() {
     let responses = json!([{"delete": {"deleted": 1, "bytes": 9}}, {"rename": {}}]);
     let txn: TxnAnswer =
         parsed(&json!({"succeeded": true, "revision": 7, "responses": responses, "receipt": later}));
-    assert!(matches!(txn.responses[..], [TxnResponse::Delete { deleted: 1 }, TxnResponse::Other(_)]));
+    assert!(matches!(txn.responses[..], [TxnResponse::Delete { deleted: 1, .. }, TxnResponse::Other(_)]));
 
     let contract = json!({"replication": "chain", "witnesses": 1});
     let created: KeyspaceCreated =
@@ -88,39 +87,6 @@ fn requests_omit_the_fields_that_may_not_be_null() {
         "else": [{"append": {"stream": "orders", "value": null}}],
     }));
     assert_round_trip::<Operations>(&json!({"operations": [{"set": {"value": "v"}}, {"reset": {}}]}));
-}
-
-/// The literals name every field, so a further field stops this test from compiling, as it would stop a user's program.
-#[test]
-fn literals_of_release_0_3_0_compile() {
-    let contract = Contract {
-        replication: None,
-        on_partition: None,
-        replicas: None,
-        ack: None,
-        read: None,
-        lease_reads: None,
-        values: None,
-        shards: None,
-        quota_bytes: None,
-        requests_per_s: None,
-        idempotency_ttl_s: None,
-        history_ttl_s: None,
-        degrade_after_ms: None,
-        reconcile: None,
-        at_least: None,
-        collections: None,
-        unknown: [("redis_database".to_owned(), json!(true))].into(),
-    };
-    assert_eq!(contract, parsed(&json!({"redis_database": true})));
-    let disk = DiskStatus {
-        free_bytes: None,
-        required_bytes: 0,
-        room: SpaceLevel::default(),
-        state_file_bytes: 0,
-        shrink_lacks_bytes: None,
-    };
-    assert_eq!(disk, DiskStatus::default());
 }
 
 #[test]

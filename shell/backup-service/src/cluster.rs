@@ -19,7 +19,7 @@ use node::{
     Fact, META_NAME, Op, Options, ReplyBody, Request,
     lost_writes::{LostAnswer, LostItem, LostOp},
 };
-use quorate_api::backup::SectionReport;
+use quorate_api::backup::SectionRestored;
 use types::{Applied, ClusterId, Problem, contract::Read, limits::TXN_OPS_MAX};
 
 /// The sections of the whole cluster. With `is_eventual`, they are from the node's own copy.
@@ -112,7 +112,7 @@ pub fn restore_cluster<'a>(
     section: &'a Section,
     replace: bool,
     time_limit: Duration,
-) -> BoxFuture<'a, Result<SectionReport, Problem>> {
+) -> BoxFuture<'a, Result<SectionRestored, Problem>> {
     Box::pin(async move {
         let (records, RestoredUsers { kept, changes }) = match section.kind() {
             Kind::LostWrites => (restore_lost(node, section, time_limit).await?, RestoredUsers::default()),
@@ -129,7 +129,7 @@ pub fn restore_cluster<'a>(
             _ => return Err(invalid("the section does not belong to the whole cluster".to_owned())),
         };
         let skipped: Vec<String> = kept.into_iter().map(str::to_owned).collect();
-        Ok(SectionReport { records: if skipped.is_empty() { records } else { 0 }, skipped, changes })
+        Ok(SectionRestored { records: if skipped.is_empty() { records } else { 0 }, skipped, changes })
     })
 }
 
@@ -138,14 +138,14 @@ async fn restore_functions(
     node: &NodeHandle,
     section: &Section,
     replace: bool,
-) -> Result<SectionReport, Problem> {
+) -> Result<SectionRestored, Problem> {
     node.check(&[Need::Root]).await?;
     let Functions { value, .. } = section.record().map_err(damaged)?;
     let saved =
         Libraries::from_bytes(&value).ok_or_else(|| inconsistent("the functions are damaged".to_owned()))?;
     let on_conflict = if replace { OnConflict::Replace } else { OnConflict::RefuseOther };
     let (own, _) = node.libraries().await?;
-    let mut report = SectionReport { records: 0, skipped: Vec::new(), changes: Vec::new() };
+    let mut report = SectionRestored { records: 0, skipped: Vec::new(), changes: Vec::new() };
     for library in saved.all().iter().filter(|library| !own.all().contains(library)) {
         let (name, add) =
             (&library.name, |all: Libraries| all.with(std::slice::from_ref(library), on_conflict));
@@ -156,7 +156,7 @@ async fn restore_functions(
             )),
         }
     }
-    Ok(SectionReport { records: (saved.all().len() - report.skipped.len()) as u64, ..report })
+    Ok(SectionRestored { records: (saved.all().len() - report.skipped.len()) as u64, ..report })
 }
 
 /// Lists the lost writes of a backup, except those that the cluster still lists itself.

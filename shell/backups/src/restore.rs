@@ -10,7 +10,7 @@ use backup::{Kind, Section, SectionError, Shard, Subject, Users};
 use futures_util::{StreamExt, TryStreamExt, future::BoxFuture};
 use keyspace::{Command, LeaseOutcome, Outcome, Query, QueryAnswer, Restore};
 use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, ReplyBody};
-use quorate_api::backup::SectionReport;
+use quorate_api::backup::SectionRestored;
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem,
     contract::{Read, Replication},
@@ -66,16 +66,16 @@ pub struct Target<'a> {
 pub fn restore_shard<'a>(
     target: &'a Target<'a>,
     section: Section,
-) -> BoxFuture<'a, Result<SectionReport, Problem>> {
+) -> BoxFuture<'a, Result<SectionRestored, Problem>> {
     Box::pin(async move {
-        let mut report = SectionReport::default();
+        let mut report = SectionRestored::default();
         report.records =
             take(target, section, &mut report).await.map_err(|problem| target.writes.of_section(problem))?;
         Ok(report)
     })
 }
 
-async fn take(target: &Target<'_>, owned: Section, report: &mut SectionReport) -> Result<u64, Problem> {
+async fn take(target: &Target<'_>, owned: Section, report: &mut SectionRestored) -> Result<u64, Problem> {
     let (section, skipped) = (&owned, &mut report.skipped);
     let info = target.info().await?;
     let replication = info.contract.replication;

@@ -193,9 +193,9 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
 /// Warns if every write with `ack = all` now waits for a silent replica. Operators may choose that, so it is not refused.
 async fn warn_of_silent_replicas(client: &quorate::Client, name: &str) {
     // A user may have the right to alter but not to see the replicas.
-    let Ok(listed) = client.nodes_in_detail(true).read(Read::Eventual).await else { return };
+    let Ok(listed) = client.nodes().with_shards().read(Read::Eventual).await else { return };
     let shards = Vec::from_iter(listed.shards.iter().filter(|shard| shard.keyspace == name));
-    let silent = listed.cluster.nodes.iter().filter(|node| !node.reachable).map(|node| node.node);
+    let silent = listed.nodes.iter().filter(|node| !node.reachable).map(|node| node.node);
     let silent =
         Vec::from_iter(silent.filter(|node| shards.iter().any(|shard| shard.current.contains(node))));
     if !silent.is_empty() {
@@ -428,9 +428,9 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
     }
     let client = args.connection.client()?;
     let listed = match file.keyspaces.values().any(Contract::is_placed) {
-        true => Some(client.nodes_in_detail(false).send().await?),
+        true => Some(client.nodes().send().await?),
         // Release 0.1.0 lists no nodes.
-        false if args.dry_run => client.nodes_in_detail(false).send().await.ok(),
+        false if args.dry_run => client.nodes().send().await.ok(),
         false => None,
     };
     let data_nodes = listed.as_ref().map_or(0, |listed| {

@@ -253,8 +253,8 @@ fn is_idle(status: &PlacerStatus) -> bool {
 
 /// The end of a progress line while a node joins, since the placer is not settled until then.
 async fn joining_node(client: &Client) -> Option<String> {
-    let listed = client.nodes_in_detail(false).send().await.ok()?.into_result();
-    let mut learners = listed.cluster.nodes.iter().filter(|node| node.membership == Membership::Learner);
+    let listed = client.nodes().send().await.ok()?.into_result();
+    let mut learners = listed.nodes.iter().filter(|node| node.membership == Membership::Learner);
     let step = learners.find_map(|node| wait::step_of(&listed, node))?;
     Some(format!("; waiting for a node to join: {step}"))
 }

@@ -306,7 +306,7 @@ async fn running(
     cluster.set_data_nodes(&status::data_nodes(&answers));
     cluster.set_standby(status::standby(&answers), &statuses);
     if !cluster.contracts.is_empty() {
-        cluster.set_shards(&connection.client()?.nodes_in_detail(true).send().await?.into_result());
+        cluster.set_shards(&connection.client()?.nodes().with_shards().send().await?.into_result());
     }
     Ok((cluster, contracts))
 }

@@ -3,7 +3,7 @@
 use quorate::{
     Applied, Client, Read,
     api::{
-        nodes::{Membership, NodesInDetail},
+        nodes::{Membership, Nodes},
         placer::PlacerStatus,
         standby::{SwitchRequest, SwitchResult},
     },
@@ -16,7 +16,7 @@ use crate::{
     client::Call,
     failure::{Exit, Failure, note},
     nodes::{
-        DRY_RUN, client_for, current_in_detail,
+        DRY_RUN, client_for, current,
         wait::{self, Goal},
     },
     output::{say, say_result, with_fields},
@@ -46,7 +46,7 @@ pub async fn run(command: StandbyCommand, json: bool) -> Result<(), Failure> {
     }
     if options.waits() {
         let nodes = until_switched(&client, to, json).await?;
-        let document = with_fields(result.json(), [("cluster", json!(nodes.cluster))]);
+        let document = with_fields(result.json(), [("cluster", json!(nodes))]);
         say_result!(json, document, "the switch is complete; voters: {}", list(&result.voters));
     } else if json {
         say!("{}", result.json());
@@ -59,8 +59,8 @@ pub async fn run(command: StandbyCommand, json: bool) -> Result<(), Failure> {
 }
 
 /// The nodes, and whether a switch is under way.
-async fn present_state(client: &Client) -> Result<(NodesInDetail, bool), Failure> {
-    let nodes = current_in_detail(client).await?;
+async fn present_state(client: &Client) -> Result<(Nodes, bool), Failure> {
+    let nodes = current(client).await?;
     let is_under_way = !nodes.demoted_nodes.is_empty()
         || (!nodes.standby_nodes.is_empty()
             && has_standby_voter(&client.placer().read(Read::Strong).send().await?.into_result()));
@@ -75,7 +75,7 @@ fn has_standby_voter(status: &PlacerStatus) -> bool {
 }
 
 /// A standby node, or a voter of the new primary side while a switch is under way.
-fn default_target(nodes: &NodesInDetail, is_under_way: bool) -> Result<u64, Failure> {
+fn default_target(nodes: &Nodes, is_under_way: bool) -> Result<u64, Failure> {
     if is_under_way && nodes.demoted_nodes.is_empty() {
         return Err(Failure::new(
             Exit::Conflict,
@@ -85,7 +85,7 @@ fn default_target(nodes: &NodesInDetail, is_under_way: bool) -> Result<u64, Fail
             "wait with `quorate placer show --wait`, or name a node of the wanted primary side with --to",
         ));
     }
-    let target = nodes.cluster.nodes.iter().find(|listed| match is_under_way {
+    let target = nodes.nodes.iter().find(|listed| match is_under_way {
         true => listed.membership == Membership::Voter,
         false => listed.membership == Membership::Learner && nodes.standby_nodes.contains(&listed.node),
     });
@@ -125,10 +125,10 @@ fn list(nodes: &[u64]) -> String {
 }
 
 /// Waits until no voter is demoted any more, and the placer has moved the votes in all balanced shards.
-async fn until_switched(client: &Client, to: u64, quiet: bool) -> Result<NodesInDetail, Failure> {
+async fn until_switched(client: &Client, to: u64, quiet: bool) -> Result<Nodes, Failure> {
     wait::until(client, Goal::Settled, quiet).await?;
     let placement = placer::until_idle(client, quiet).await?;
-    let nodes = current_in_detail(client).await?;
+    let nodes = current(client).await?;
     if nodes.primary_side().all(|listed| listed.node != to) {
         let message =
             format!("the switch was recorded, but a later change took node {to} from the primary side");
@@ -149,7 +149,7 @@ async fn until_switched(client: &Client, to: u64, quiet: bool) -> Result<NodesIn
 mod tests {
     use super::*;
 
-    fn nodes(memberships: &[&str], standby: &[u64]) -> NodesInDetail {
+    fn nodes(memberships: &[&str], standby: &[u64]) -> Nodes {
         let node = |(node, membership)| json!({ "node": node, "state": "active", "membership": membership });
         let nodes = Vec::from_iter(memberships.iter().enumerate().map(node));
         serde_json::from_value(json!({ "nodes": nodes, "standby_nodes": standby })).expect("nodes")

@@ -13,8 +13,7 @@ use crate::{
         ledger::Ledger,
         lost_writes::{LostAcknowledged, LostWrites},
         nodes::{
-            NewNode, NodeChange, NodeUpdate, Nodes, NodesInDetail, Promotion, Removal, RemovalCancellation,
-            Replacement,
+            NewNode, NodeChange, NodeUpdate, Nodes, Promotion, Removal, RemovalCancellation, Replacement,
         },
         plan::{PlanRequest, Prediction},
         slow::SlowRequests,
@@ -26,6 +25,13 @@ use crate::{
     },
     outgoing::{Class, Outgoing, encode},
 };
+
+impl ReadCall<Nodes> {
+    /// Also reads the replicas of each shard.
+    pub fn with_shards(self) -> ReadCall<Nodes> {
+        self.parameter("shards", "true")
+    }
+}
 
 impl Client {
     /// Reads the status of the node that responds. [`response_of`](ReadCall::response_of) selects the node.
@@ -99,26 +105,9 @@ impl Client {
         self.query("/v1/nodes")
     }
 
-    /// Reads the [nodes](Client::nodes) with the waits of their changes, and optionally the replicas of each shard.
-    pub fn nodes_in_detail(&self, with_shards: bool) -> ReadCall<NodesInDetail> {
-        let call = self.query("/v1/nodes");
-        if with_shards { call.parameter("shards", "true") } else { call }
-    }
-
     /// Invites a node. The result has the token with which the node joins.
     pub fn add_node(&self, node: u64, new: &NewNode) -> WriteCall<NodeChange> {
         self.change_node(Method::PUT, node, "", new).repeatable()
-    }
-
-    /// Invites a data node, which keeps only shards of balanced keyspaces.
-    pub fn add_data_node(&self, node: u64, new: &NewNode) -> WriteCall<NodeChange> {
-        self.change_node(Method::PUT, node, "", &new.clone().for_data()).repeatable()
-    }
-
-    /// Invites a standby node, which copies the Raft keyspaces without a vote. A [switch](Client::switch_sides) or a
-    /// promotion makes it a voter, or with `is_data` a data node.
-    pub fn add_standby_node(&self, node: u64, new: &NewNode, is_data: bool) -> WriteCall<NodeChange> {
-        self.change_node(Method::PUT, node, "", &new.clone().for_standby(is_data)).repeatable()
     }
 
     /// Swaps the primary side and the standby side, without the loss of a write. The call fails with

@@ -43,7 +43,7 @@ impl Client {
     /// # Errors
     /// If no majority responds. The client then keeps its nodes.
     pub async fn refresh_nodes(&self) -> Result<(), Error> {
-        let listed = self.nodes_in_detail(false).read(Read::Strong).await?;
+        let listed = self.nodes().read(Read::Strong).await?;
         let serves = |node: &&Node| match node.membership {
             Membership::Learner => listed.data_nodes.contains(&node.node) && !node.changing,
             membership => membership == Membership::Voter || listed.demoted_nodes.contains(&node.node),
@@ -55,7 +55,7 @@ impl Client {
             let is_near = node.zone.is_some() && node.zone.as_ref() == self.shared.zone.get();
             (is_primary || is_near || self.endpoints().contains(&endpoint)).then_some(endpoint)
         };
-        let current: Vec<Endpoint> = listed.cluster.nodes.iter().filter(serves).filter_map(usable).collect();
+        let current: Vec<Endpoint> = listed.nodes.iter().filter(serves).filter_map(usable).collect();
         if !current.is_empty() {
             self.use_nodes(&current);
         }

@@ -99,7 +99,7 @@ impl Keyspace {
         self.post("txn", &document, answers::json)
     }
 
-    /// Runs a transaction from the JSON text of a [`Txn`](crate::api::txn::v4::Txn). The node validates the text.
+    /// Runs a transaction from the JSON text of a [`Txn`](crate::api::txn::Txn). The node validates the text.
     pub fn transact_json(&self, document: impl Into<Bytes>) -> WriteCall<TxnAnswer> {
         let outgoing = self.outgoing(Class::Write, Method::POST, "txn").json_bytes(document.into());
         WriteCall::new(self.client.clone(), outgoing, answers::json)

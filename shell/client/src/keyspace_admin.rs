@@ -198,15 +198,7 @@ impl Keyspace {
     ///
     /// # Errors
     /// The failure of the single attempt.
-    pub async fn back_up(&self, endpoint: &Endpoint, shard: u32) -> Result<Incoming, AttemptError> {
-        self.back_up_with(endpoint, shard, &BackupOptions::default()).await
-    }
-
-    /// Like [`Keyspace::back_up`], with options. Nodes of release 0.2.0 accept only the default options.
-    ///
-    /// # Errors
-    /// The failure of the single attempt.
-    pub async fn back_up_with(
+    pub async fn back_up(
         &self,
         endpoint: &Endpoint,
         shard: u32,
@@ -254,7 +246,7 @@ impl Keyspace {
             .repeatable()
     }
 
-    /// Like [`Keyspace::back_up_with`], from the node that keeps the shard for a cut.
+    /// Like [`Keyspace::back_up`], from the node that keeps the shard for a cut.
     ///
     /// # Errors
     /// The failure of the single attempt.

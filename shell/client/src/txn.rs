@@ -23,11 +23,9 @@ use crate::{
     api::{
         binary::in_base64,
         txn::{
-            GroupPartition, NumberOrText, Relation, TxnDelete, TxnGet, TxnIncrement, TxnRange,
-            v4::{
-                CompareTarget, Txn, TxnCancelDelayed, TxnCommitOffset, TxnCompare, TxnDeleteSchedule,
-                TxnMoveDelayed, TxnOp, TxnPut, TxnPutDelayed, TxnPutSchedule,
-            },
+            CompareTarget, GroupPartition, NumberOrText, Relation, Txn, TxnCancelDelayed, TxnCommitOffset,
+            TxnCompare, TxnDelete, TxnDeleteSchedule, TxnGet, TxnIncrement, TxnMoveDelayed, TxnOp, TxnPut,
+            TxnPutDelayed, TxnPutSchedule, TxnRange,
         },
     },
     jobs::Job,

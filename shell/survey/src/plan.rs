@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use planner::{Case, FaultError, Faults, Plan};
 use quorate_api::{
-    nodes::{Membership, Node, NodesInDetail, ShardPlacement},
+    nodes::{Membership, Node, Nodes, ShardPlacement},
     status::{self as api, StandbyStatus, Status},
 };
 use types::{
@@ -188,9 +188,9 @@ impl Cluster {
     }
 
     /// Takes the shards from a node's list. The cluster's own groups use Raft, as the default contract does.
-    pub fn set_shards(&mut self, listed: &NodesInDetail) {
+    pub fn set_shards(&mut self, listed: &Nodes) {
         let nodes = |numbers: &[u64]| numbers.iter().copied().map(NodeId).collect();
-        let lost = listed.cluster.nodes.iter().filter(|node| node.membership == Membership::Lost);
+        let lost = listed.nodes.iter().filter(|node| node.membership == Membership::Lost);
         let replicas = |shard: &ShardPlacement| ShardReplicas {
             keyspace: shard.keyspace.clone(),
             group: GroupId(shard.group),

@@ -48,16 +48,11 @@ pub fn summary(standby: &StandbyStatus) -> String {
     if standby.switching {
         parts.push("a switch is under way".to_owned());
     }
-    let needed = nodes_needed(standby);
+    let needed = standby.nodes_needed;
     if standby.time_ms.is_some() && needed > 1 {
         parts.push(format!("the time needs {needed} of the {} standby nodes", standby.nodes.len()));
     }
     parts.join("; ")
-}
-
-/// Number of standby nodes with which a promotion keeps the stated time. Release 0.6.0 promises it for a majority.
-fn nodes_needed(standby: &StandbyStatus) -> usize {
-    standby.nodes_needed.map_or(standby.nodes.len() / 2 + 1, |needed| needed as usize)
 }
 
 /// The stated time with its age, and the state of the transactions; `None` without a time.
@@ -147,7 +142,7 @@ pub(crate) fn promotion(
             recover_command(down, "")
         )];
     }
-    let (survivors_in_words, needed) = (words::nodes(&survivors), nodes_needed(standby));
+    let (survivors_in_words, needed) = (words::nodes(&survivors), standby.nodes_needed as usize);
     let possible = format!("A promotion of the standby {survivors_in_words} is possible");
     let mut says = vec![match copied(standby) {
         Some(copied) if survivors.len() >= needed => format!("{possible}. It keeps {copied}."),

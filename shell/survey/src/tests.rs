@@ -128,7 +128,6 @@ fn the_time_is_promised_only_to_enough_standby_nodes() {
     assert!(summary.ends_with("; the time needs 4 of the 5 standby nodes"), "{summary}");
     assert!(enough.contains("It keeps every write"), "{enough}");
     assert!(first(json!({}), &[3, 4]).1.contains("can lose any write: the stated time needs 4"));
-    assert!(first(json!({ "nodes_needed": null }), &[3, 4, 5]).1.contains("the stated time needs 3"));
     assert!(first(json!({ "switching": true }), &[]).1.starts_with("A switch is under way, so only"));
     let (summary, _) = first(json!({ "time_ms": null, "lag_ms": null, "joining": [3, 4] }), &[]);
     assert_eq!(summary, "no complete copy yet; waiting for the first copy of nodes 3, 4");

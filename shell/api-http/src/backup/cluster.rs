@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use backup::{CONTENT_BYTES_MAX, Section};
-use quorate_api::backup::SectionReport;
+use quorate_api::backup::SectionRestored;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -45,7 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/v1/restore", restore, "restoreClusterSection", restore_summary)
             .parameters(&[REPLACE, DEADLINE])
             .body(Content::bytes("One section, exactly as it is stored in the backup file."))
-            .response(200, Content::json::<SectionReport>("The records were restored, or skipped."))
+            .response(200, Content::json::<SectionRestored>("The records were restored, or skipped."))
             .errors(WRITE_ERRORS)
             .errors(&[409])
             .not_in_batches(),
@@ -88,7 +88,7 @@ async fn restore(
     uri: Uri,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<SectionReport>, HttpProblem> {
+) -> Result<Json<SectionRestored>, HttpProblem> {
     let time_limit = params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
     let replace = query.flag("replace")?;

@@ -18,7 +18,7 @@ use axum::{
 use backup::{CONTENT_BYTES_MAX, FORMAT, Kind, Section, Sections, stream_records::DIGEST_BYTES};
 use backup_service::{ServerCalls, ShardRequest};
 use backups::Target;
-use quorate_api::backup::{KNOWN_SEGMENTS_MAX, SectionReport};
+use quorate_api::backup::{KNOWN_SEGMENTS_MAX, SectionRestored};
 use serde_json::json;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -110,7 +110,7 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .parameters(&[KEYSPACE, BACKUP, REPLACE, IN_ORDER, SHARD, DEADLINE, RESHARD])
         .body(Content::bytes("One section, exactly as it is stored in the backup file."))
-        .response(200, Content::json::<SectionReport>("The records were restored."))
+        .response(200, Content::json::<SectionRestored>("The records were restored."))
         .errors(WRITE_ERRORS)
         .errors(&[409])
         .not_in_batches(),
@@ -198,7 +198,7 @@ async fn restore(
     uri: Uri,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<SectionReport>, HttpProblem> {
+) -> Result<Json<SectionRestored>, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
@@ -217,7 +217,7 @@ async fn restore(
     if state.is_enforced() && section.kind() == Kind::Users {
         let skipped =
             "the etcd API's users: this cluster enforces its own users; add them with `quorate user add`";
-        return Ok(Json(SectionReport {
+        return Ok(Json(SectionRestored {
             records: 0,
             skipped: vec![skipped.to_owned()],
             changes: Vec::new(),

@@ -13,12 +13,11 @@ use axum::{
 use gateway::NodeHandle;
 use quorate_api::{
     cluster::{
-        Attention, ClusterInDetail, ClusterNode, ClusterStatus, KeyspaceDetails, KeyspaceSummary,
-        NodeSummary, Warning,
+        Attention, ClusterNode, ClusterStatus, KeyspaceDetails, KeyspaceSummary, NodeSummary, Warning,
     },
     health::HealthState,
     nodes::{Node, Nodes},
-    plan::{PlanRequest, PredictionInDetail},
+    plan::{PlanRequest, Prediction},
 };
 use types::{Contract, SYSTEM_KEYSPACE, contract::Replication};
 
@@ -40,19 +39,19 @@ pub(super) fn routes() -> Vec<Route> {
     let plan_summary = "Predict how the cluster would behave if nodes or links failed. Nothing is changed";
     vec![
         Route::new(Method::GET, "/v1/cluster", show, "getCluster", show_summary)
-            .response(200, Content::json::<ClusterInDetail>("This node's view of the current state."))
+            .response(200, Content::json::<ClusterStatus>("This node's view of the current state."))
             .errors(&[400, 429, 503]),
         Route::new(Method::POST, "/v1/plan", plan::predict, "predictFaults", plan_summary)
             .parameters(&[DEADLINE])
             .optional_body(Content::json::<PlanRequest>("The faults."))
-            .response(200, Content::json::<PredictionInDetail>("The prediction."))
+            .response(200, Content::json::<Prediction>("The prediction."))
             .errors(&[400, 404, 422, 429, 503]),
         timeline::route(),
     ]
 }
 
 /// `GET /v1/cluster`. The node's status needs `monitor`, which makes every keyspace visible.
-async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, HttpProblem> {
+async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, HttpProblem> {
     let node = state.node()?;
     let status = node.status().await?;
     params::Query::of(&uri)?.end("none")?;
@@ -111,7 +110,8 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         failures_tolerated: tolerances.get(name.as_str()).copied().unwrap_or(tolerance.failures),
     };
     let keyspace_details = keyspaces.iter().map(details).collect();
-    let status = ClusterStatus {
+    let data_nodes = nodes::data_nodes(&node.topology().borrow());
+    Ok(Json(ClusterStatus {
         observer,
         cluster: state.cluster().to_string(),
         gathered: snapshot.is_gathered,
@@ -125,9 +125,13 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterInDetail>, Ht
         keyspaces,
         warnings,
         warnings_omitted,
-    };
-    let data_nodes = nodes::data_nodes(&node.topology().borrow());
-    Ok(Json(ClusterInDetail { status, keyspace_details, data_nodes, health, standby, split, reshards }))
+        keyspace_details,
+        data_nodes,
+        health,
+        standby,
+        split,
+        reshards,
+    }))
 }
 
 /// The size of a keyspace's streams, if it is known for all shards. This node's replicas come first.

@@ -8,10 +8,7 @@ use axum::{
 use gateway::tasks::spawn_blocking;
 use planner::{Answer, FaultError, Faults, Loss, NodePlan, Plan};
 use quorate_api::{
-    plan::{
-        KeyspacePrediction, NodePrediction, PlanRequest, PredictedAnswer, PredictedLoss, Prediction,
-        PredictionInDetail,
-    },
+    plan::{KeyspacePrediction, NodePrediction, PlanRequest, PredictedAnswer, PredictedLoss, Prediction},
     strict::Object,
 };
 use survey::plan::Cluster;
@@ -28,7 +25,7 @@ pub(super) async fn predict(
     uri: Uri,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<PredictionInDetail>, HttpProblem> {
+) -> Result<Json<Prediction>, HttpProblem> {
     params::Query::of(&uri)?.end("none")?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let bytes = body::read(&state, &headers, body, deadline, REQUEST_BYTES_MAX).await?.bytes;
@@ -68,7 +65,7 @@ fn parse(bytes: &[u8]) -> Result<PlanRequest, HttpProblem> {
     })
 }
 
-fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<PredictionInDetail, FaultError> {
+fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<Prediction, FaultError> {
     let mut faults = Faults::default();
     faults.lost.extend(request.lose.iter().copied().map(NodeId));
     faults.destroyed.extend(request.destroy.iter().copied().map(NodeId));
@@ -82,13 +79,14 @@ fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<PredictionInDe
     let shard_risks = cluster.shard_risks(&faults);
     let plans = cluster.plans(&faults)?;
     let has_all = request.keyspace.is_some();
-    let prediction = Prediction {
+    Ok(Prediction {
         nodes: numbers(&cluster.nodes),
         silent: numbers(&cluster.silent),
         keyspaces: plans.planned.into_iter().map(|(name, plan)| of_keyspace(name, plan, has_all)).collect(),
         not_planned: plans.not_planned,
-    };
-    Ok(PredictionInDetail { prediction, shard_risks, promotion: cluster.promotion(&faults) })
+        shard_risks,
+        promotion: cluster.promotion(&faults),
+    })
 }
 
 /// A plan with all its operations, or only with the contract's default operations.

@@ -11,7 +11,7 @@ use node::{
     TopologyAnswer,
     steering::waits::{self, ChangeWait},
 };
-use quorate_api::nodes::{self as api, Membership, Node, Nodes, NodesInDetail};
+use quorate_api::nodes::{self as api, Membership, Node, Nodes};
 use types::{
     ErrorCode, NodeId, Problem, Topology,
     topology::{ChangeFacts, NodeReport, NodeState, Promotion, ShardReplicas, StandbyRole},
@@ -111,26 +111,22 @@ pub(super) fn nodes(state: &RequestState, answer: &TopologyAnswer) -> Result<Nod
         revision: topology.revision,
         changing: fraction.is_some(),
         progress: fraction.unwrap_or(1.0),
+        waits: Vec::new(),
+        shards: Vec::new(),
+        data_nodes: data_nodes(topology),
+        standby_nodes: standby_nodes(topology),
+        standby_data_nodes: nodes_with(topology, |it| it.is_data && it.standby == Some(StandbyRole::Data)),
+        demoted_nodes: demoted_nodes(topology),
     })
 }
 
-/// The nodes of an answer. The details name all keyspaces, so only monitors and operators get them.
+/// The nodes of an answer, with the waits and shards. These name all keyspaces, so only monitors and operators get them.
 pub(super) fn in_detail(
     state: &RequestState,
     answer: &TopologyAnswer,
     with_shards: bool,
-) -> Result<NodesInDetail, Problem> {
-    let mut listed = NodesInDetail {
-        cluster: nodes(state, answer)?,
-        waits: Vec::new(),
-        shards: Vec::new(),
-        data_nodes: data_nodes(&answer.topology),
-        standby_nodes: standby_nodes(&answer.topology),
-        standby_data_nodes: nodes_with(&answer.topology, |it| {
-            it.is_data && it.standby == Some(StandbyRole::Data)
-        }),
-        demoted_nodes: demoted_nodes(&answer.topology),
-    };
+) -> Result<Nodes, Problem> {
+    let mut listed = nodes(state, answer)?;
     let node = state.node()?;
     let is_permitted = node.may(&Need::Cluster(Action::Monitor)) || node.may(&Need::Cluster(Action::Operate));
     // A node that takes no requests knows neither shards nor reports.

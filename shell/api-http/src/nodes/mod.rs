@@ -17,8 +17,8 @@ use gateway::{NodeHandle, kafka_users::entropy};
 use node::TopologyAnswer;
 use quorate_api::{
     nodes::{
-        JoinToken, NewNode, NewNodeInDetail, NodeChange, NodeChangeInDetail, NodeUpdate, Nodes,
-        NodesInDetail, Promotion, Removal, RemovalCancellation, Replacement,
+        JoinToken, NewNode, NodeChange, NodeUpdate, Nodes, Promotion, Removal, RemovalCancellation,
+        Replacement,
     },
     strict::Object,
 };
@@ -54,7 +54,7 @@ pub(super) fn routes() -> Vec<Route> {
         let recorded = "The change is recorded, or has passed the checks of a dry run.";
         route
             .parameters(&[NODE, DEADLINE])
-            .response(200, Content::json::<NodeChangeInDetail>(recorded))
+            .response(200, Content::json::<NodeChange>(recorded))
             .errors(&[400, 412, 422, 429, 503, 504, 507])
     };
     let list_summary =
@@ -65,10 +65,10 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(Method::GET, "/v1/nodes", list, "listNodes", list_summary)
             .parameters(&[READ_OF_NODES, SHARDS, DEADLINE])
-            .response(200, Content::json::<NodesInDetail>("This node's view of the current state."))
+            .response(200, Content::json::<Nodes>("This node's view of the current state."))
             .errors(&[400, 429, 503, 504]),
         changing(Route::new(Method::PUT, "/v1/nodes/{node}", add, "addNode", add_summary))
-            .body(Content::json::<NewNodeInDetail>("The node's addresses.")),
+            .body(Content::json::<NewNode>("The node's addresses.")),
         changing(Route::new(
             Method::PATCH,
             "/v1/nodes/{node}",
@@ -108,7 +108,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `GET /v1/nodes`. Unknown parameters are ignored, as in all releases.
-async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<NodesInDetail>, HttpProblem> {
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<Nodes>, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let (read, with_shards) = (options::of_read(&mut query, &headers)?.read, query.flag("shards")?);
     let time_limit = params::time_limit(&headers)?;
@@ -122,8 +122,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
 /// `PUT /v1/nodes/{node}`.
 async fn add(state: RequestState, Path(node): Path<String>, headers: HeaderMap, body: Body) -> ChangeResult {
     let (call, new) = ChangeCall::read(state, &node, &headers, body, r#"send {"peer": "HOST:PORT"}"#).await?;
-    let NewNodeInDetail { node: new, data, standby } = new;
-    let NewNode { peer, http, etcd, kafka, zone, learner, dry_run } = new;
+    let NewNode { peer, http, etcd, kafka, zone, learner, dry_run, data, standby } = new;
     let addresses = NodeAddresses { peer: Some(peer), peer_scheme: None, http, etcd, kafka, zone };
     let random = entropy()?;
     let invitation = u64::from_be_bytes(std::array::from_fn(|at| random[at])).max(1);
@@ -244,7 +243,7 @@ async fn replace(
     ))
 }
 
-type ChangeResult = Result<Json<NodeChangeInDetail>, HttpProblem>;
+type ChangeResult = Result<Json<NodeChange>, HttpProblem>;
 
 /// Context of one request that changes a node.
 struct ChangeCall {
@@ -290,6 +289,7 @@ impl ChangeCall {
             reservations: Vec::new(),
             reservation_count: 0,
             cluster: listing::nodes(&self.state, answer)?,
+            warnings: Vec::new(),
         })
     }
 
@@ -332,18 +332,14 @@ async fn read_document<T: DeserializeOwned>(
 }
 
 /// Adds the warnings about delays of the change, and about the layout that it leads to.
-fn with_warnings(
-    state: &RequestState,
-    answer: &TopologyAnswer,
-    change: NodeChange,
-) -> Json<NodeChangeInDetail> {
+fn with_warnings(state: &RequestState, answer: &TopologyAnswer, change: NodeChange) -> Json<NodeChange> {
     let warnings = [
         planner::removal_warnings(&answer.topology, &answer.facts),
         zone_warnings(state, answer, &change.cluster),
         answer.warnings.clone(),
     ]
     .concat();
-    Json(NodeChangeInDetail { change, warnings })
+    Json(NodeChange { warnings, ..change })
 }
 
 /// The warnings about the zones of the primary side, once all changes have ended.

@@ -14,14 +14,10 @@ use crate::route::parameters::words;
 
 const COMPONENTS: &str = "#/components/schemas/";
 
-/// Released names of schemas, each with today's name. Programs with a generated client use these names.
-const FORMER_NAMES: [(&str, &str); 2] = [("Prediction", "PredictionInDetail"), ("Replaced", "NodeChange")];
-
 // The crate of the bodies is published alone, so it has its own copies of the limits.
 const _: () = {
     assert!(stated::RANGE_ITEMS_MAX == limits::RANGE_ITEMS_MAX);
     assert!(stated::TXN_LIST_MAX == limits::TXN_LIST_MAX);
-    assert!(stated::TXN_OPS_MAX == limits::TXN_OPS_MAX);
     assert!(stated::SHARDS_MAX == limits::SHARDS_MAX);
     assert!(stated::LEASE_TTL_MS_MIN == limits::LEASE_TTL_MS_MIN);
     assert!(stated::LEASE_TTL_MS_MAX == limits::LEASE_TTL_MS_MAX);
@@ -89,10 +85,6 @@ impl Schemas {
             let field = &mut components[name]["properties"][field];
             let null = (field["type"][1] == "null").then_some(Value::Null);
             field["enum"] = words["enum"].as_array().into_iter().flatten().cloned().chain(null).collect();
-        }
-        // Copies, since a generator may make no type for a mere reference.
-        for (former, name) in FORMER_NAMES {
-            components[former] = components[name].clone();
         }
         components
     }

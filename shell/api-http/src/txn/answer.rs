@@ -1,66 +1,15 @@
 //! Result of a transaction, as JSON.
 
 use keyspace::{Item, Txn, TxnOp, TxnResult};
-use quorate_api::{keys::Version, txn::TxnResponse};
-use serde::Serialize;
+use quorate_api::{
+    keys::Version,
+    txn::{TxnAnswer, TxnResponse},
+};
 use stream::{DelayedChange, RecordPosition, TxnStep};
 use types::Receipt;
 
 use super::request::Steps;
 use crate::{list::listed, receipt, streams::position_of};
-
-/// The form of [`quorate_api::txn::TxnAnswer`] that the server writes.
-#[derive(Serialize)]
-pub(super) struct TxnAnswer {
-    succeeded: bool,
-    revision: u64,
-    responses: Vec<OpResponse>,
-    receipt: quorate_api::receipt::Receipt,
-}
-
-/// A [`TxnResponse`] with the revisions of writes, for which that released type has no field.
-#[derive(Serialize)]
-#[serde(rename_all = "snake_case")]
-enum OpResponse {
-    Put {
-        create_revision: u64,
-        version: u64,
-        mod_revision: u64,
-    },
-    Increment {
-        value: i64,
-        create_revision: u64,
-        version: u64,
-        mod_revision: u64,
-    },
-    Delete {
-        deleted: u64,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        mod_revision: Option<u64>,
-    },
-    Txn {
-        succeeded: bool,
-        responses: Vec<OpResponse>,
-    },
-    Ack {},
-    PutDelayed {
-        found: bool,
-    },
-    MoveDelayed {
-        found: bool,
-    },
-    CancelDelayed {
-        found: bool,
-    },
-    PutSchedule {
-        found: bool,
-    },
-    DeleteSchedule {
-        found: bool,
-    },
-    #[serde(untagged)]
-    Other(TxnResponse),
-}
 
 /// The response to `txn`; `None` if the results do not match the operations of its branch. With keys in several shards,
 /// `mod_revisions` has the revision of each result, or 0 if it has none.
@@ -84,21 +33,19 @@ pub(super) fn with_streams(
     let mut appended = appended.into_iter();
     for (position, step) in steps {
         let response = match step {
-            TxnStep::Append { .. } => OpResponse::Other(TxnResponse::Append(position_of(appended.next()?))),
-            TxnStep::CommitOffset { .. } | TxnStep::CommitPolled { .. } => {
-                OpResponse::Other(TxnResponse::CommitOffset {})
-            }
-            TxnStep::Ack { .. } => OpResponse::Ack {},
+            TxnStep::Append { .. } => TxnResponse::Append(position_of(appended.next()?)),
+            TxnStep::CommitOffset { .. } | TxnStep::CommitPolled { .. } => TxnResponse::CommitOffset {},
+            TxnStep::Ack { .. } => TxnResponse::Ack {},
             TxnStep::Delayed { change, .. } => match (change, appended.next()?.is_found()) {
                 (DelayedChange::Put { .. } | DelayedChange::Debounce { .. }, found) => {
-                    OpResponse::PutDelayed { found }
+                    TxnResponse::PutDelayed { found }
                 }
                 (DelayedChange::Move { .. } | DelayedChange::MoveBy { .. }, found) => {
-                    OpResponse::MoveDelayed { found }
+                    TxnResponse::MoveDelayed { found }
                 }
-                (DelayedChange::Cancel { .. }, found) => OpResponse::CancelDelayed { found },
-                (DelayedChange::PutSchedule { .. }, found) => OpResponse::PutSchedule { found },
-                (DelayedChange::DeleteSchedule { .. }, found) => OpResponse::DeleteSchedule { found },
+                (DelayedChange::Cancel { .. }, found) => TxnResponse::CancelDelayed { found },
+                (DelayedChange::PutSchedule { .. }, found) => TxnResponse::PutSchedule { found },
+                (DelayedChange::DeleteSchedule { .. }, found) => TxnResponse::DeleteSchedule { found },
                 (
                     DelayedChange::Pause { .. } | DelayedChange::Run { .. } | DelayedChange::Expect { .. },
                     _,
@@ -116,7 +63,7 @@ fn responses(
     succeeded: bool,
     results: Vec<TxnResult>,
     (revision, mod_revisions): (u64, &[u64]),
-) -> Option<Vec<OpResponse>> {
+) -> Option<Vec<TxnResponse>> {
     let ops = if succeeded { &txn.then } else { &txn.otherwise };
     if ops.len() != results.len() {
         return None;
@@ -129,35 +76,34 @@ fn responses(
         .collect()
 }
 
-fn response(op: &TxnOp, result: TxnResult, mod_revision: u64) -> Option<OpResponse> {
+fn response(op: &TxnOp, result: TxnResult, mod_revision: u64) -> Option<TxnResponse> {
     Some(match (op, result) {
         (TxnOp::Put { .. }, TxnResult::Put { create_revision, version, .. }) => {
-            OpResponse::Put { create_revision, version, mod_revision }
+            TxnResponse::Put { create_revision, version, mod_revision }
         }
         (TxnOp::Increment { .. }, TxnResult::Increment { value, create_revision, version }) => {
-            OpResponse::Increment { value, create_revision, version, mod_revision }
+            TxnResponse::Increment { value, create_revision, version, mod_revision }
         }
-        (TxnOp::Get { .. }, TxnResult::Get { row }) => OpResponse::Other(TxnResponse::Get {
+        (TxnOp::Get { .. }, TxnResult::Get { row }) => TxnResponse::Get {
             item: row.map(|row| Version {
                 create_revision: row.create_revision,
                 mod_revision: row.mod_revision,
                 version: row.version,
                 value: keyspace::value_or_notice(row.value.into()),
             }),
-        }),
-        (TxnOp::Range { keys_only, .. }, TxnResult::Range { items, next, .. }) => {
-            OpResponse::Other(TxnResponse::Range {
-                items: items.into_iter().map(|item: Item| listed(item, !keys_only)).collect(),
-                next: next.map(Into::into),
-            })
-        }
-        (TxnOp::Delete { .. }, TxnResult::Deleted { keys, .. }) => OpResponse::Delete {
+        },
+        (TxnOp::Range { keys_only, .. }, TxnResult::Range { items, next, .. }) => TxnResponse::Range {
+            items: items.into_iter().map(|item: Item| listed(item, !keys_only)).collect(),
+            next: next.map(Into::into),
+        },
+        (TxnOp::Delete { .. }, TxnResult::Deleted { keys, .. }) => TxnResponse::Delete {
             deleted: keys,
             mod_revision: (keys > 0 && mod_revision > 0).then_some(mod_revision),
         },
-        (TxnOp::Txn(txn), TxnResult::Txn { succeeded, results }) => {
-            OpResponse::Txn { succeeded, responses: responses(txn, succeeded, results, (mod_revision, &[]))? }
-        }
+        (TxnOp::Txn(txn), TxnResult::Txn { succeeded, results }) => TxnResponse::Txn {
+            succeeded,
+            responses: responses(txn, succeeded, results, (mod_revision, &[]))?,
+        },
         _ => return None,
     })
 }

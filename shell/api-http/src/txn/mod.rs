@@ -13,7 +13,7 @@ use axum::{
 use gateway::unexpected;
 use keyspace::{Command, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
-use quorate_api::txn::{TxnAnswer, v4::Txn};
+use quorate_api::txn::{Txn, TxnAnswer};
 use serde_json::json;
 use tokio::time::Instant;
 

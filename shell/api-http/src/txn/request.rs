@@ -10,8 +10,8 @@ use quorate_api::{
     streams::PutScheduleRequest,
     strict::{Object, integer},
     txn::{
-        self as api, NumberOrText, TxnDelete, TxnGet, TxnIncrement, TxnRange,
-        v4::{self, CompareTarget, TxnCompare, TxnPut},
+        self as api, CompareTarget, NumberOrText, TxnCompare, TxnDelete, TxnGet, TxnIncrement, TxnPut,
+        TxnRange,
     },
 };
 use serde::de::DeserializeOwned;
@@ -48,7 +48,7 @@ pub(super) fn parse(document: &[u8]) -> Result<(Txn, StreamPart), HttpProblem> {
     txn(parse_object(document)?, "")
 }
 
-fn txn(document: v4::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem> {
+fn txn(document: api::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem> {
     let (mut compares, mut streams) = (Vec::new(), StreamPart::default());
     for (number, mut condition) in document.compares.into_iter().enumerate() {
         let path = format!("{path}compares[{number}]");
@@ -57,7 +57,7 @@ fn txn(document: v4::Txn, path: &str) -> Result<(Txn, StreamPart), HttpProblem> 
             None => compares.push(compare(condition, &path)?),
         }
     }
-    let branch = |name: &str, steps: Vec<v4::TxnOp>, on_streams: &mut Steps| {
+    let branch = |name: &str, steps: Vec<api::TxnOp>, on_streams: &mut Steps| {
         let mut on_keys = Vec::new();
         for (number, step) in steps.into_iter().enumerate() {
             match op(step, &format!("{path}{name}[{number}]"))? {
@@ -118,38 +118,38 @@ fn compare(condition: TxnCompare, path: &str) -> Result<Compare, HttpProblem> {
     Ok(Compare { keys, target, relation })
 }
 
-fn op(step: v4::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
+fn op(step: api::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
     Ok(Operation::OnKeys(match step {
-        v4::TxnOp::Append(record) => {
+        api::TxnOp::Append(record) => {
             let (stream, record) = streams::append(record, &format!("{path}.append"))?;
             return Ok(Operation::OnStream(TxnStep::Append { stream, record }));
         }
-        v4::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
-        v4::TxnOp::Ack(ack) => return Ok(Operation::OnStream(streams::ack(ack))),
-        v4::TxnOp::PutDelayed(v4::TxnPutDelayed { stream, name, record, if_waiting }) => {
+        api::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
+        api::TxnOp::Ack(ack) => return Ok(Operation::OnStream(streams::ack(ack))),
+        api::TxnOp::PutDelayed(api::TxnPutDelayed { stream, name, record, if_waiting }) => {
             let change = put_change(name, record, if_waiting, &format!("{path}.put_delayed.record"))?;
             return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
         }
-        v4::TxnOp::MoveDelayed(v4::TxnMoveDelayed { stream, id, deliver_at_ms, delay_ms }) => {
+        api::TxnOp::MoveDelayed(api::TxnMoveDelayed { stream, id, deliver_at_ms, delay_ms }) => {
             let change = move_change(id, Due::of(deliver_at_ms, delay_ms), &format!("{path}.move_delayed"))?;
             return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
         }
-        v4::TxnOp::PutSchedule(v4::TxnPutSchedule { stream, name, record, every_ms, cron, zone }) => {
+        api::TxnOp::PutSchedule(api::TxnPutSchedule { stream, name, record, every_ms, cron, zone }) => {
             let schedule = PutScheduleRequest { record, every_ms, cron, zone };
             let change = schedule_change(name, schedule, &format!("{path}.put_schedule."))?;
             return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
         }
-        v4::TxnOp::DeleteSchedule(v4::TxnDeleteSchedule { stream, name }) => {
+        api::TxnOp::DeleteSchedule(api::TxnDeleteSchedule { stream, name }) => {
             let change = DelayedChange::DeleteSchedule { name };
             return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
         }
-        v4::TxnOp::CancelDelayed(v4::TxnCancelDelayed { stream, id }) => {
+        api::TxnOp::CancelDelayed(api::TxnCancelDelayed { stream, id }) => {
             return Ok(Operation::OnStream(TxnStep::Delayed {
                 stream,
                 change: DelayedChange::Cancel { id },
             }));
         }
-        v4::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease, ttl_ms, keep_ttl }) => {
+        api::TxnOp::Put(TxnPut { key, key_base64, value, value_base64, lease, ttl_ms, keep_ttl }) => {
             let path = format!("{path}.put");
             if keep_ttl && (lease.is_some() || ttl_ms.is_some()) {
                 return Err(invalid_field(
@@ -165,13 +165,13 @@ fn op(step: v4::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             let lease = ttl_ms.map_or(PutLease::Given(lease.map(leases::of_body)), PutLease::Ttl);
             TxnOp::Put { key, value, lease: if keep_ttl { PutLease::KeepIfAny } else { lease }, prev: false }
         }
-        v4::TxnOp::Increment(TxnIncrement { key, key_base64, by }) => {
+        api::TxnOp::Increment(TxnIncrement { key, key_base64, by }) => {
             TxnOp::Increment { key: bytes((key, key_base64), &format!("{path}.increment"), "key")?, by }
         }
-        v4::TxnOp::Get(TxnGet { key, key_base64 }) => {
+        api::TxnOp::Get(TxnGet { key, key_base64 }) => {
             TxnOp::Get { key: bytes((key, key_base64), &format!("{path}.get"), "key")? }
         }
-        v4::TxnOp::Range(range) => {
+        api::TxnOp::Range(range) => {
             let path = format!("{path}.range");
             let TxnRange { key, key_base64, range_end, range_end_base64, prefix, prefix_base64, .. } = range;
             let found =
@@ -188,7 +188,7 @@ fn op(step: v4::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             }
             TxnOp::range(found, range.limit, range.keys_only)
         }
-        v4::TxnOp::Delete(TxnDelete {
+        api::TxnOp::Delete(TxnDelete {
             key,
             key_base64,
             range_end,
@@ -199,7 +199,7 @@ fn op(step: v4::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             let (end, prefix) = ((range_end, range_end_base64), (prefix, prefix_base64));
             TxnOp::delete(keys((key, key_base64), end, prefix, &format!("{path}.delete"))?)
         }
-        v4::TxnOp::Txn(document) => {
+        api::TxnOp::Txn(document) => {
             let (nested, streams) = txn(document, &format!("{path}.txn."))?;
             if streams.command().is_some() {
                 return Err(invalid_field(

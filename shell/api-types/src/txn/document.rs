@@ -1,16 +1,17 @@
-//! The types that contain a compare's target, a put or a commit. This file is a module of `txn`, `txn::v2` and
-//! `txn::v3`, and takes those three types from its parent.
+//! The request of a transaction, and its operations on jobs, delayed records and schedules.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CompareTarget, TxnCommitOffset, TxnPut};
+use super::{
+    CompareTarget, GroupPartition, NumberOrText, Relation, TxnCommitOffset, TxnDelete, TxnGet, TxnIncrement,
+    TxnPut, TxnRange, forms,
+};
 use crate::{
     binary::base64_schema,
     limits::TXN_LIST_MAX,
-    streams::NewRecord,
-    strict::{given, given_object, object, objects},
-    txn::{GroupPartition, NumberOrText, Relation, TxnDelete, TxnGet, TxnIncrement, TxnRange, forms},
+    streams::{IfWaiting, NewRecord, PutScheduleRequest, SCHEDULE_EVERY_MS},
+    strict::{given, given_object, object, objects, whole, whole_or_null},
 };
 
 /// If all compares hold, `then` is applied, otherwise `else`. All compares, also those of nested transactions, use the
@@ -82,6 +83,7 @@ pub struct TxnCompare {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[allow(clippy::large_enum_variant, reason = "the lists of operations are short")]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub enum TxnOp {
     /// Sets a key.
     Put(#[serde(deserialize_with = "object")] TxnPut),
@@ -103,4 +105,186 @@ pub enum TxnOp {
     ),
     /// Commits a consumer group's offset.
     CommitOffset(#[serde(deserialize_with = "object")] TxnCommitOffset),
+    /// Finishes a job of a shared group.
+    Ack(#[serde(deserialize_with = "object")] TxnAck),
+    /// Stores a delayed record under a name.
+    PutDelayed(#[serde(deserialize_with = "object")] TxnPutDelayed),
+    /// Gives a delayed record another time.
+    MoveDelayed(#[serde(deserialize_with = "object")] TxnMoveDelayed),
+    /// Removes a delayed record.
+    CancelDelayed(#[serde(deserialize_with = "object")] TxnCancelDelayed),
+    /// Creates or replaces a schedule.
+    PutSchedule(#[serde(deserialize_with = "object")] TxnPutSchedule),
+    /// Removes a schedule.
+    DeleteSchedule(#[serde(deserialize_with = "object")] TxnDeleteSchedule),
+}
+
+/// Arguments of `ack`. The transaction fails with `FENCED` unless the token is the job's newest, and the job is
+/// unfinished.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct TxnAck {
+    /// Name of the shared group.
+    pub group: String,
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Number of the partition.
+    #[serde(deserialize_with = "whole")]
+    pub partition: u32,
+    /// The job's offset.
+    #[serde(deserialize_with = "whole")]
+    pub offset: u64,
+    /// The token of the take.
+    #[serde(deserialize_with = "whole")]
+    pub token: u64,
+}
+
+impl TxnAck {
+    /// The acknowledgement of a job.
+    pub fn new(group: &str, stream: &str, partition: u32, offset: u64, token: u64) -> TxnAck {
+        TxnAck { group: group.to_owned(), stream: stream.to_owned(), partition, offset, token }
+    }
+}
+
+/// Arguments of `put_delayed`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct TxnPutDelayed {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// The record's name, which must not begin with `@`.
+    #[schemars(extend("example" = "remind/17"))]
+    pub name: String,
+    /// The record. It needs `delay_ms` or `deliver_at_ms`.
+    #[serde(deserialize_with = "object")]
+    pub record: NewRecord,
+    /// The effect if a record with this name still waits.
+    #[serde(default)]
+    pub if_waiting: IfWaiting,
+}
+
+impl TxnPutDelayed {
+    /// The put of a record with a time.
+    pub fn new(stream: &str, name: &str, record: NewRecord, if_waiting: IfWaiting) -> TxnPutDelayed {
+        TxnPutDelayed { stream: stream.to_owned(), name: name.to_owned(), record, if_waiting }
+    }
+}
+
+/// Arguments of `move_delayed`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct TxnMoveDelayed {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// The record's name, or its assigned ID.
+    #[schemars(extend("example" = "remind/17"))]
+    pub id: String,
+    /// The time of the append, in milliseconds since 1970. A past time appends the record now.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub deliver_at_ms: Option<u64>,
+    /// The wait from now, in milliseconds. With `deliver_at_ms` too, the later time counts.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub delay_ms: Option<u64>,
+}
+
+impl TxnMoveDelayed {
+    /// The move of a record to this time.
+    pub fn new(stream: &str, id: &str, deliver_at_ms: u64) -> TxnMoveDelayed {
+        TxnMoveDelayed {
+            stream: stream.to_owned(),
+            id: id.to_owned(),
+            deliver_at_ms: Some(deliver_at_ms),
+            delay_ms: None,
+        }
+    }
+}
+
+/// Arguments of `cancel_delayed`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct TxnCancelDelayed {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// The record's name, or its assigned ID.
+    #[schemars(extend("example" = "remind/17"))]
+    pub id: String,
+}
+
+impl TxnCancelDelayed {
+    /// The cancellation of a record.
+    pub fn new(stream: &str, id: &str) -> TxnCancelDelayed {
+        TxnCancelDelayed { stream: stream.to_owned(), id: id.to_owned() }
+    }
+}
+
+/// Arguments of `put_schedule`, with either `every_ms` or `cron`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct TxnPutSchedule {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Name of the schedule.
+    #[schemars(extend("example" = "nightly"))]
+    pub name: String,
+    /// The record, without a delay and without `timestamp_ms`.
+    #[serde(deserialize_with = "object")]
+    pub record: NewRecord,
+    /// The due times are the multiples of this interval since 1970, in milliseconds.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = SCHEDULE_EVERY_MS.0, max = SCHEDULE_EVERY_MS.1), extend("nullable" = true))]
+    pub every_ms: Option<u64>,
+    /// A cron expression with five fields, or a word such as `@daily`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true, "example" = "30 6 * * mon-fri"))]
+    pub cron: Option<String>,
+    /// The IANA time zone of `cron`; default: `UTC`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true, "example" = "Europe/Berlin"))]
+    pub zone: Option<String>,
+}
+
+impl TxnPutSchedule {
+    /// The put of a schedule.
+    pub fn new(stream: &str, name: &str, schedule: PutScheduleRequest) -> TxnPutSchedule {
+        let PutScheduleRequest { record, every_ms, cron, zone } = schedule;
+        TxnPutSchedule { stream: stream.to_owned(), name: name.to_owned(), record, every_ms, cron, zone }
+    }
+}
+
+/// Arguments of `delete_schedule`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct TxnDeleteSchedule {
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Name of the schedule.
+    #[schemars(extend("example" = "nightly"))]
+    pub name: String,
+}
+
+impl TxnDeleteSchedule {
+    /// The deletion of a schedule.
+    pub fn new(stream: &str, name: &str) -> TxnDeleteSchedule {
+        TxnDeleteSchedule { stream: stream.to_owned(), name: name.to_owned() }
+    }
 }

@@ -54,33 +54,11 @@ pub(super) fn compare(schema: &mut Schema) {
     replace(schema, alternatives);
 }
 
-/// States that the kinds of results exclude each other, which schemars omits for an enum with an untagged variant. Also
-/// adds the revision of each write, for which the released variants have no field, and the results of the later operations.
+/// States that the kinds of results exclude each other, which schemars omits for an enum with an untagged variant.
 pub(super) fn results(schema: &mut Schema) {
-    let Some(Value::Array(mut variants)) = schema.remove("anyOf") else { return };
-    let description = "Revision of the change in the key's shard. A deletion has none if it removed no key, or keys of \
-        several shards.";
-    for variant in &mut variants {
-        for name in ["put", "increment", "delete"] {
-            if let Some(fields) = variant.pointer_mut(&format!("/properties/{name}/properties")) {
-                fields["mod_revision"] =
-                    json!({"type": "integer", "format": "uint64", "minimum": 0, "description": description});
-            }
-        }
+    if let Some(variants) = schema.remove("anyOf") {
+        schema.insert("oneOf".to_owned(), variants);
     }
-    variants.push(json!({
-        "description": "Result of finishing a job.", "type": "object", "properties": {"ack": {"type": "object"}},
-        "required": ["ack"], "additionalProperties": false,
-    }));
-    let found = json!({"type": "boolean", "description": "Whether the record or the schedule existed before this operation."});
-    for name in ["put_delayed", "move_delayed", "cancel_delayed", "put_schedule", "delete_schedule"] {
-        let result = json!({"type": "object", "properties": {"found": found}, "required": ["found"]});
-        variants.push(json!({
-            "description": format!("Result of `{name}`."), "type": "object", "properties": {name: result},
-            "required": [name], "additionalProperties": false,
-        }));
-    }
-    schema.insert("oneOf".to_owned(), variants.into());
 }
 
 /// A record that names its stream.

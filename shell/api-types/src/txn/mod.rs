@@ -1,16 +1,14 @@
 //! Transactions: compares and operations over many keys and streams of a keyspace.
 //!
 //! A request gives bytes either as text, such as `key`, or in base64, such as `key_base64`.
-//! The requests of [`v2`] can also compare numbers, and name a stream's ID. Those of [`v3`] add times to live, and
-//! those of [`v4`] finish jobs.
 
 mod document;
 mod forms;
-pub mod v2;
-pub mod v3;
-pub mod v4;
 
-pub use document::{Txn, TxnCompare, TxnOp};
+pub use document::{
+    Txn, TxnAck, TxnCancelDelayed, TxnCompare, TxnDeleteSchedule, TxnMoveDelayed, TxnOp, TxnPutDelayed,
+    TxnPutSchedule,
+};
 
 use bytes::Bytes;
 use schemars::JsonSchema;
@@ -21,16 +19,17 @@ use crate::{
     binary::{base64_schema, optional_base64},
     keys::{Item, Version},
     leases::LeaseId,
-    limits::RANGE_ITEMS_MAX,
+    limits::{LEASE_TTL_MS_MAX, RANGE_ITEMS_MAX},
     receipt::Receipt,
     streams::Position,
-    strict::{given, whole},
+    strict::{given, given_whole, whole, whole_or_null},
 };
 
 /// A property of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub enum CompareTarget {
     /// Number of changes to the key; 0 if it does not exist.
     Version,
@@ -38,8 +37,12 @@ pub enum CompareTarget {
     CreateRevision,
     /// Revision of the key's last change.
     ModRevision,
-    /// The key's value.
+    /// The key's value, in the order of its bytes.
     Value,
+    /// The decimal whole number in the key; 0 if the key does not exist.
+    Number,
+    /// The `digest` of a list of the range. It changes when a key is added, changed or deleted.
+    Digest,
 }
 
 /// Relation between a compare's target and its value.
@@ -88,6 +91,7 @@ pub struct GroupPartition {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline, transform = forms::any_of(&[&["key", "value"]]))]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct TxnPut {
     /// The key.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
@@ -106,6 +110,13 @@ pub struct TxnPut {
     /// ID of a lease to bind the key to.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
+    /// Time after which the key is deleted, in milliseconds. It cannot be combined with `lease`.
+    #[serde(default, deserialize_with = "given_whole", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = LEASE_TTL_MS_MAX))]
+    pub ttl_ms: Option<u64>,
+    /// Whether an existing key keeps its deadline or its lease. It cannot be combined with `lease` or `ttl_ms`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_ttl: bool,
 }
 
 /// Arguments of `increment`.
@@ -226,6 +237,7 @@ pub struct TxnDelete {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct TxnCommitOffset {
     /// Name of the consumer group.
     pub group: String,
@@ -238,6 +250,24 @@ pub struct TxnCommitOffset {
     /// Offset of the next record that the group reads.
     #[serde(deserialize_with = "whole")]
     pub next: u64,
+    /// The `stream_id` of the poll or the read that gave the records. It is required unless the poll has none. If the
+    /// stream was deleted and created again since, the commit fails with `FENCED`.
+    #[serde(default, deserialize_with = "whole_or_null", skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub stream_id: Option<u64>,
+}
+
+impl TxnCommitOffset {
+    /// A commit that still needs its `stream_id`.
+    pub fn new(group: &str, stream: &str, partition: u32, next: u64) -> TxnCommitOffset {
+        TxnCommitOffset {
+            group: group.to_owned(),
+            stream: stream.to_owned(),
+            partition,
+            next,
+            stream_id: None,
+        }
+    }
 }
 
 /// Response to a transaction.
@@ -258,6 +288,7 @@ pub struct TxnAnswer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(transform = forms::results)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub enum TxnResponse {
     /// Result of a put.
     Put {
@@ -265,6 +296,8 @@ pub enum TxnResponse {
         create_revision: u64,
         /// Number of changes to the key. The key's creation counts as the first change.
         version: u64,
+        /// Revision of the change in the key's shard.
+        mod_revision: u64,
     },
     /// Result of an increment.
     Increment {
@@ -274,6 +307,8 @@ pub enum TxnResponse {
         create_revision: u64,
         /// Number of changes to the key. The key's creation counts as the first change.
         version: u64,
+        /// Revision of the change in the key's shard.
+        mod_revision: u64,
     },
     /// Result of a get.
     Get {
@@ -293,6 +328,9 @@ pub enum TxnResponse {
     Delete {
         /// Number of removed keys.
         deleted: u64,
+        /// Revision of the change in the keys' shard. It is absent if no key was removed, or keys of several shards.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        mod_revision: Option<u64>,
     },
     /// Result of a nested transaction.
     Txn {
@@ -305,6 +343,33 @@ pub enum TxnResponse {
     Append(Position),
     /// Result of committing an offset.
     CommitOffset {},
+    /// Result of finishing a job.
+    Ack {},
+    /// Result of `put_delayed`.
+    PutDelayed {
+        /// Whether the record existed before this operation.
+        found: bool,
+    },
+    /// Result of `move_delayed`.
+    MoveDelayed {
+        /// Whether the record existed before this operation.
+        found: bool,
+    },
+    /// Result of `cancel_delayed`.
+    CancelDelayed {
+        /// Whether the record existed before this operation.
+        found: bool,
+    },
+    /// Result of `put_schedule`.
+    PutSchedule {
+        /// Whether the schedule existed before this operation.
+        found: bool,
+    },
+    /// Result of `delete_schedule`.
+    DeleteSchedule {
+        /// Whether the schedule existed before this operation.
+        found: bool,
+    },
     /// A result that this release does not know.
     #[serde(untagged)]
     #[schemars(skip)]

@@ -394,12 +394,11 @@ impl ClusterSource {
 impl Survey {
     /// Finds the nodes, since a single node may have no replica of a keyspace. No request needs `monitor`.
     async fn of(client: &Client) -> Survey {
-        let listed = client.nodes_in_detail(false).deadline(PROBE_TIMEOUT).send().await.ok();
+        let listed = client.nodes().deadline(PROBE_TIMEOUT).send().await.ok();
         let data_nodes = listed.as_ref().map(|listed| listed.data_nodes.clone()).unwrap_or_default();
         let members: Option<Vec<Node>> = listed.map(|listed| {
             listed
                 .into_result()
-                .cluster
                 .nodes
                 .into_iter()
                 .filter(|node| node.membership != Membership::Invited)

@@ -121,7 +121,7 @@ async fn without_copy(
     let options = BackupOptions { format: FORMAT, is_eventual: true, ..BackupOptions::default() };
     for endpoint in endpoints {
         for shard in shards.clone() {
-            match keyspace.back_up_with(endpoint, shard, &options).await {
+            match keyspace.back_up(endpoint, shard, &options).await {
                 Err(AttemptError::Problem(problem)) if holders_in(&problem.detail).is_some() => {}
                 Ok(_) | Err(AttemptError::Problem(_)) => _ = shards.remove(&shard),
                 Err(_) => break,

@@ -451,7 +451,7 @@ impl ShardCopier {
         let keyspace = self.client.keyspace(request.keyspace);
         let mut stream = SectionStream::of(match cut {
             Some(cut) => keyspace.back_up_cut(endpoint, cut, request.shard, &options).await?,
-            None => keyspace.back_up_with(endpoint, request.shard, &options).await?,
+            None => keyspace.back_up(endpoint, request.shard, &options).await?,
         });
         let (mut node, mut pending) = (None, request.pending.clone());
         while let Some(found) = stream.take().await? {

@@ -119,13 +119,13 @@ pub fn refused(problem: Problem) -> Failure {
 
 /// Number of the nodes that can get shards of a balanced keyspace.
 async fn hosts(client: &Client) -> Result<u32, Failure> {
-    let listed = client.nodes_in_detail(false).read(Read::Strong).send().await?.into_result();
+    let listed = client.nodes().read(Read::Strong).send().await?.into_result();
     let is_host = |node: &&Node| match node.membership {
         Membership::Voter => true,
         Membership::Learner => listed.data_nodes.contains(&node.node) && !node.changing,
         _ => false,
     };
-    Ok(listed.cluster.nodes.iter().filter(is_host).count() as u32)
+    Ok(listed.nodes.iter().filter(is_host).count() as u32)
 }
 
 /// The cluster's version. Only a cluster with users denies the status of upgrades, and every release with users has

@@ -491,7 +491,7 @@ impl Target {
 
     /// Whether the cluster has standby nodes, according to a majority.
     async fn has_standby(&self) -> Result<bool, CallError> {
-        let listed = self.client.nodes_in_detail(false).read(Read::Strong).send().await?;
+        let listed = self.client.nodes().read(Read::Strong).send().await?;
         Ok(!listed.standby_nodes.is_empty() || !listed.demoted_nodes.is_empty())
     }
 
@@ -521,13 +521,12 @@ async fn send_for_refusal<T>(call: impl Fn() -> WriteCall<T>) -> Result<Response
     }
 }
 
-/// The changes by a section with users. A node of release 0.3.0 lists none, and a repeated request finds none.
+/// The changes by a section with users. A repeated request finds none.
 fn changes_in(response: &Response<SectionRestored>) -> Vec<String> {
-    match serde_json::from_value::<Vec<String>>(response.json()["changes"].take()) {
-        Ok(changes) if !changes.is_empty() || response.attempts() == 1 => changes,
-        _ if !response.skipped.is_empty() => Vec::new(),
-        _ => vec![
+    if response.changes.is_empty() && response.attempts() > 1 && response.skipped.is_empty() {
+        return vec![
             "users, roles and enforcement are now as in the backup; no node listed the changes".to_owned(),
-        ],
+        ];
     }
+    response.changes.clone()
 }

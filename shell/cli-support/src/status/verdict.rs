@@ -127,7 +127,8 @@ mod tests {
                 "state": "ok", "says": "", "failures_tolerated": spare, "has_users": false, "full_nodes": [],
                 "keyspaces": [default],
             });
-            let standby = json!({ "nodes": [3], "switching": false, "partial": [], "uncopied": [] });
+            let standby =
+                json!({ "nodes": [3], "nodes_needed": 1, "switching": false, "partial": [], "uncopied": [] });
             report(json!({ "node": node, "health": health, "data_nodes": [3], "standby": standby }))
         };
         let answers = [node(3, 0), node(0, 1)];

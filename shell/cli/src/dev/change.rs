@@ -9,7 +9,7 @@ use std::{
 
 use quorate::{
     Client,
-    api::nodes::{Membership, NewNode, Nodes, NodesInDetail, Removal},
+    api::nodes::{Membership, NewNode, Nodes, Removal},
 };
 use serde_json::json;
 use server::{
@@ -70,8 +70,8 @@ pub async fn run(command: DevCommand, dir: &Path, json: bool) -> Result<(), Fail
 }
 
 /// The zone with the fewest nodes on one side. In a cluster with zones, the first standby node gets a new zone.
-fn default_zone(nodes: &NodesInDetail, is_standby: bool) -> Option<String> {
-    let all = || nodes.cluster.nodes.iter().filter_map(|node| Some((node.node, node.zone.as_ref()?)));
+fn default_zone(nodes: &Nodes, is_standby: bool) -> Option<String> {
+    let all = || nodes.nodes.iter().filter_map(|node| Some((node.node, node.zone.as_ref()?)));
     let of_side = || all().filter(|(node, _)| nodes.standby_nodes.contains(node) == is_standby);
     let smallest = of_side().min_by_key(|(_, zone)| of_side().filter(|(_, other)| other == zone).count());
     if smallest.is_none() && is_standby && all().next().is_some() {
@@ -101,8 +101,8 @@ impl RunningCluster {
     }
 
     async fn add(&self, args: &DevAdd) -> Result<(), Failure> {
-        let before = nodes::current_in_detail(&self.client).await?;
-        let node = self.free_number(&before.cluster)?;
+        let before = nodes::current(&self.client).await?;
+        let node = self.free_number(&before)?;
         let new_ports = DevNodes { numbers: [node].into(), has_peers: true };
         self.ports.without_kafka().claim(&new_ports).await.map_err(|(address, error)| {
             Failure::error(format!("node {node} cannot listen on {address}: {error}; nothing was changed"))
@@ -194,12 +194,12 @@ impl RunningCluster {
         self.report("removed", node, &nodes)
     }
 
-    fn report(&self, event: &str, node: u16, nodes: &NodesInDetail) -> Result<(), Failure> {
+    fn report(&self, event: &str, node: u16, nodes: &Nodes) -> Result<(), Failure> {
         let url = |node: &u16| format!("http://{}", self.ports.http(*node));
         let numbers = self.directory.nodes()?.numbers;
         let endpoints: Vec<String> = numbers.iter().map(url).collect();
         if self.json {
-            let (http, cluster) = (url(&node), &nodes.cluster);
+            let (http, cluster) = (url(&node), nodes);
             say!(
                 "{}",
                 json!({ "event": event, "node": node, "http": http, "endpoints": endpoints, "cluster": cluster })

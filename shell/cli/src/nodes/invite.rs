@@ -18,7 +18,7 @@ use survey::plan::Cluster;
 use types::{ErrorCode, Reason};
 
 use super::{
-    client_for, current_in_detail, failed_change, invitation,
+    client_for, current, failed_change, invitation,
     report::{self, DRY_RUN, losses, note_warnings, standing},
     submit,
     wait::{self, Goal},
@@ -64,16 +64,14 @@ pub(super) async fn replace(args: ReplaceNode, with: u64, json: bool) -> Result<
         let change = submit(client.replace_node(node, &replacement)).await?;
         return report::finish(&client, &change, &summary, goal, &options, json).await;
     };
-    let details = current_in_detail(&client).await?;
+    let before = current(&client).await?;
     // After the old node's removal, a repeated command finds the role at the successor.
-    let model = if details.cluster.get(node).is_some() { node } else { with };
-    let (standby, data) =
-        (details.standby_nodes.contains(&model), details.standby_data_nodes.contains(&model));
-    if details.standby_nodes.contains(&node) && !replacement.lost {
+    let model = if before.get(node).is_some() { node } else { with };
+    let (standby, data) = (before.standby_nodes.contains(&model), before.standby_data_nodes.contains(&model));
+    if before.standby_nodes.contains(&node) && !replacement.lost {
         // The cluster's refusal must come before the invitation.
         submit(client.replace_node(node, &Replacement { dry_run: true, ..replacement })).await?;
     }
-    let before = details.cluster;
     let is_new = before.get(with).is_none();
     let departure = if is_new { check_departure(&client, &before, node, &replacement).await? } else { None };
     // Until the replacement is recorded, the new node must not be promoted as a further voter.
@@ -114,7 +112,7 @@ async fn warnings_after_replacement(
     old: u64,
     json: bool,
 ) -> Result<Vec<String>, Failure> {
-    let listed = client.nodes_in_detail(false).send().await?;
+    let listed = client.nodes().send().await?;
     let mut nodes = invited.cluster.nodes.clone();
     nodes.iter_mut().filter(|new| new.node == invited.node).for_each(|new| new.replaces = Some(old));
     nodes.retain(|node| !listed.standby_nodes.contains(&node.replaces.unwrap_or(node.node)));
@@ -154,7 +152,7 @@ async fn check_departure(
 
 fn new_node(peer: String, addresses: ClientAddresses, learner: bool, options: &ChangeOptions) -> NewNode {
     let ClientAddresses { zone, http, etcd, kafka } = addresses;
-    NewNode { peer, http, etcd, kafka, zone, learner, dry_run: options.dry_run }
+    NewNode { peer, http, etcd, kafka, zone, learner, dry_run: options.dry_run, ..NewNode::default() }
 }
 
 /// Checks that the authority's key can be read. Only the token tells whether it is the right key.

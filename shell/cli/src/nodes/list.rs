@@ -3,7 +3,7 @@
 use comfy_table::{Table, presets};
 use quorate::{
     Read,
-    api::nodes::{Membership, Node, NodesInDetail},
+    api::nodes::{Membership, Node, Nodes},
 };
 
 use super::wait::{self, Goal};
@@ -19,9 +19,9 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
     let answer = if args.wait {
         wait::follow(&client).await;
         wait::until(&client, Goal::Settled, json).await?;
-        client.nodes_in_detail(false).read(Read::Strong).send().await?
+        client.nodes().read(Read::Strong).send().await?
     } else {
-        client.nodes_in_detail(false).send().await?
+        client.nodes().send().await?
     };
     if json {
         say!("{}", answer.json());
@@ -30,7 +30,7 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["NODE", "STATE", "DISK", "RELEASE", "ADDRESS", "MEMBERSHIP"]);
-    for node in &answer.cluster.nodes {
+    for node in &answer.nodes {
         // Eight characters tell disks apart; --json prints the whole ID.
         let disk: String = cell(node.disk.as_ref()).chars().take(8).collect();
         table.add_row([
@@ -43,19 +43,19 @@ pub(super) async fn run(args: ListNodes, json: bool) -> Result<(), Failure> {
         ]);
     }
     say!("{table}");
-    for node in &answer.cluster.nodes {
+    for node in &answer.nodes {
         node.reason.iter().chain(&remarks(&answer, node)).for_each(|line| say!("{line}"));
     }
-    if answer.cluster.changing {
+    if answer.changing {
         let change = if answer.demoted_nodes.is_empty() { "a change" } else { "a switch" };
-        say!("{change} is under way, and {:.0}% complete", answer.cluster.progress * 100.0);
+        say!("{change} is under way, and {:.0}% complete", answer.progress * 100.0);
     }
     answer.waits.iter().for_each(|wait| say!("{}", wait.message));
     Ok(())
 }
 
 /// The text in the column MEMBERSHIP.
-fn role(details: &NodesInDetail, listed: &Node) -> String {
+fn role(details: &Nodes, listed: &Node) -> String {
     match listed.membership {
         Membership::Learner if details.standby_nodes.contains(&listed.node) => "standby".to_owned(),
         Membership::Learner if details.data_nodes.contains(&listed.node) => "data".to_owned(),
@@ -65,7 +65,7 @@ fn role(details: &NodesInDetail, listed: &Node) -> String {
 }
 
 /// Lines about a node that joins, leaves or stands by.
-fn remarks(details: &NodesInDetail, listed: &Node) -> Vec<String> {
+fn remarks(details: &Nodes, listed: &Node) -> Vec<String> {
     let node = listed.node;
     let (is_data, is_standby) = (details.data_nodes.contains(&node), details.standby_nodes.contains(&node));
     let flag = if is_standby { " --standby" } else { "" };

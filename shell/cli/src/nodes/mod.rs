@@ -12,8 +12,8 @@ use std::time::Duration;
 use quorate::{
     Applied, Client, Read, Response, WriteCall,
     api::nodes::{
-        Membership, NewNode, NodeChange, NodeUpdate, Nodes, NodesInDetail, Promotion, Removal,
-        RemovalCancellation, Replacement,
+        Membership, NewNode, NodeChange, NodeUpdate, Nodes, Promotion, Removal, RemovalCancellation,
+        Replacement,
     },
 };
 use tokio::time::timeout;
@@ -67,14 +67,6 @@ pub async fn current(client: &Client) -> Result<Nodes, Failure> {
     Ok(client.nodes().read(Read::Strong).send().await?.into_result())
 }
 
-/// The nodes after all earlier changes, with their roles.
-///
-/// # Errors
-/// If no majority responds.
-pub async fn current_in_detail(client: &Client) -> Result<NodesInDetail, Failure> {
-    Ok(client.nodes_in_detail(false).read(Read::Strong).send().await?.into_result())
-}
-
 /// The call that invites a node with the flags `--standby` and `--data`.
 pub fn invitation(
     client: &Client,
@@ -83,11 +75,7 @@ pub fn invitation(
     is_standby: bool,
     is_data: bool,
 ) -> WriteCall<NodeChange> {
-    match (is_standby, is_data) {
-        (true, _) => client.add_standby_node(node, new, is_data),
-        (false, true) => client.add_data_node(node, new),
-        (false, false) => client.add_node(node, new),
-    }
+    client.add_node(node, &NewNode { standby: is_standby, data: is_data, ..new.clone() })
 }
 
 /// Requests a change of the nodes.

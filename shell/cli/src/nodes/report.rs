@@ -2,7 +2,7 @@
 
 use quorate::{
     Client, Response,
-    api::nodes::{Membership, NodeChange, NodesInDetail},
+    api::nodes::{Membership, NodeChange, Nodes},
 };
 use serde_json::{Value, json};
 use spelling::printable;
@@ -42,7 +42,7 @@ pub(super) async fn finish(
     let nodes = wait::until(client, goal, json).await?;
     say_result!(
         json,
-        with_fields(change.json(), [("cluster", json!(nodes.cluster))]),
+        with_fields(change.json(), [("cluster", json!(nodes))]),
         "{}",
         standing(&nodes, change.node)
     );
@@ -80,8 +80,8 @@ pub fn losses(change: &NodeChange) -> Vec<String> {
 }
 
 /// Describes a node whose change is complete, and the cluster's voters.
-pub fn standing(details: &NodesInDetail, node: u64) -> String {
-    let NodesInDetail { cluster: nodes, data_nodes, standby_nodes, demoted_nodes, .. } = details;
+pub fn standing(nodes: &Nodes, node: u64) -> String {
+    let Nodes { data_nodes, standby_nodes, demoted_nodes, .. } = nodes;
     let voters = nodes.nodes.iter().filter(|listed| listed.membership == Membership::Voter);
     let voters: Vec<String> = voters.map(|voter| voter.node.to_string()).collect();
     let state = match nodes.get(node) {

@@ -4,7 +4,7 @@
 
 use quorate::{
     Applied, Client, Read, WriteCall,
-    api::nodes::{Membership, NewNode, NodeChange, NodesInDetail, Removal, RemovalCancellation},
+    api::nodes::{Membership, NewNode, NodeChange, Nodes, Removal, RemovalCancellation},
 };
 use serde_json::json;
 
@@ -53,7 +53,7 @@ impl Step {
 pub(super) async fn run(args: ResizeNodes, json: bool) -> Result<(), Failure> {
     let client = args.connection.client()?;
     wait::follow(&client).await;
-    let listed = client.nodes_in_detail(true).read(Read::Strong).send().await?.into_result();
+    let listed = client.nodes().with_shards().read(Read::Strong).send().await?.into_result();
     let steps =
         steps(&listed, &args).map_err(|failure| Failure { applied: Some(Applied::NotApplied), ..failure })?;
     for (node, step) in &steps {
@@ -80,18 +80,17 @@ pub(super) async fn run(args: ResizeNodes, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn steps(listed: &NodesInDetail, args: &ResizeNodes) -> Result<Vec<(u64, Step)>, Failure> {
-    let (nodes, count) = (&listed.cluster, args.count);
+fn steps(nodes: &Nodes, args: &ResizeNodes) -> Result<Vec<(u64, Step)>, Failure> {
+    let count = args.count;
     let conflict = |message: String| Failure::new(Exit::Conflict, format!("{message}; nothing was changed"));
     // The cluster checks each removal by itself, and would refuse only the last of several.
-    if let Some(shard) = listed.shards.iter().find(|shard| shard.fixed_replicas.map(u64::from) > Some(count))
-    {
+    if let Some(shard) = nodes.shards.iter().find(|shard| shard.fixed_replicas.map(u64::from) > Some(count)) {
         return Err(conflict(format!("keyspace {} has more than {count} replicas", shard.keyspace))
             .next("keep as many nodes as its `replicas`, which `quorate keyspace list` shows"));
     }
     let surplus = Vec::from_iter(nodes.nodes.iter().rev().filter(|node| node.node >= count));
     if let Some(node) =
-        listed.standby_nodes.first().or(listed.demoted_nodes.first()).filter(|_| !surplus.is_empty())
+        nodes.standby_nodes.first().or(nodes.demoted_nodes.first()).filter(|_| !surplus.is_empty())
     {
         return Err(conflict(format!("node {node} is a standby node")).next(
             "add and remove the nodes of such a cluster with `quorate node add` and `quorate node remove`",

@@ -8,7 +8,7 @@ use std::{
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use quorate::{
     Client, Read,
-    api::nodes::{Membership, Node, Nodes, NodesInDetail},
+    api::nodes::{Membership, Node, Nodes},
 };
 use tokio::time::sleep;
 
@@ -110,16 +110,16 @@ pub async fn follow(client: &Client) {
 ///
 /// # Errors
 /// If the goal can no longer be reached, or no majority answers for a minute.
-pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<NodesInDetail, Failure> {
+pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<Nodes, Failure> {
     let mut display = ProgressDisplay::new(quiet);
     let mut answered = Instant::now();
     let mut stalled_since: Option<Instant> = None;
     loop {
-        match client.nodes_in_detail(false).read(Read::Strong).send().await.map_err(Failure::from) {
+        match client.nodes().read(Read::Strong).send().await.map_err(Failure::from) {
             Ok(answer) => {
                 let listed = answer.into_result();
                 answered = Instant::now();
-                let Some(part) = goal.progress(&listed.cluster)? else { return Ok(listed) };
+                let Some(part) = goal.progress(&listed)? else { return Ok(listed) };
                 let waits = &listed.waits;
                 let stall = waits.iter().find(|wait| wait.stalled);
                 stalled_since = stall.is_some().then(|| stalled_since.unwrap_or(answered));
@@ -148,13 +148,13 @@ pub async fn until(client: &Client, goal: Goal, quiet: bool) -> Result<NodesInDe
 }
 
 /// The steps that the cluster is taking.
-fn activity(details: &NodesInDetail) -> String {
-    let steps = Vec::from_iter(details.cluster.nodes.iter().filter_map(|node| step_of(details, node)));
+fn activity(details: &Nodes) -> String {
+    let steps = Vec::from_iter(details.nodes.iter().filter_map(|node| step_of(details, node)));
     if steps.is_empty() { "the groups change their voters".to_owned() } else { steps.join("; ") }
 }
 
 /// The step that a joining or leaving node is taking.
-pub fn step_of(details: &NodesInDetail, node: &Node) -> Option<String> {
+pub fn step_of(details: &Nodes, node: &Node) -> Option<String> {
     let step = match (node.membership, &node.report) {
         _ if !node.changing => return None,
         (Membership::Voter | Membership::Other, _) => return None,

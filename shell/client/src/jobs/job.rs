@@ -24,7 +24,7 @@ use crate::{
     Applied, Code, Error,
     api::{
         streams::{JobAction, TakenJob, WorkRequest},
-        txn::v4::TxnAck,
+        txn::TxnAck,
     },
     client::lock,
     streams::Group,

@@ -68,18 +68,6 @@ impl Keyspace {
         self.transaction_with(TransactionOptions::default(), function).await
     }
 
-    /// Like [`Keyspace::transaction`], but no run begins after the time `retry`.
-    ///
-    /// # Errors
-    /// As for [`Keyspace::transaction`].
-    pub async fn transaction_within<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
-        &self,
-        retry: Duration,
-        function: impl FnMut(Transaction) -> F,
-    ) -> Result<T, E> {
-        self.transaction_with(TransactionOptions::default().retry(retry), function).await
-    }
-
     /// Like [`Keyspace::transaction`], with options.
     ///
     /// # Errors

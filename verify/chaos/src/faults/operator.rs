@@ -15,7 +15,7 @@ use std::{
 
 use http::Method;
 use quorate::api::{
-    nodes::{self, NewNode, NodeChange, Nodes, NodesInDetail, Promotion, Removal, Replacement},
+    nodes::{self, NewNode, NodeChange, Nodes, Promotion, Removal, Replacement},
     placer::{MoveRequest, PlacerStatus},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -126,11 +126,12 @@ impl Operator {
     /// If a file or the process cannot be created.
     pub async fn add_standby(&self, node: usize) -> Result<(), ChaosError> {
         let machines = self.cluster.machines.as_ref().expect("only Quorate has standby nodes");
-        self.send_invitation(machines, node, &json(machines.invitation(node).for_standby(false))).await?;
+        self.send_invitation(machines, node, &json(NewNode { standby: true, ..machines.invitation(node) }))
+            .await?;
         self.start(node, Membership::Joining).await?;
         self.until(|| async {
-            let listed: NodesInDetail = self.send(Method::GET, "/v1/nodes?read=strong", "").await?;
-            let has_joined = !listed.cluster.changing && listed.standby_nodes.contains(&(node as u64));
+            let listed: Nodes = self.send(Method::GET, "/v1/nodes?read=strong", "").await?;
+            let has_joined = !listed.changing && listed.standby_nodes.contains(&(node as u64));
             has_joined.then_some(()).ok_or_else(|| "the cluster's change has not ended".to_owned())
         })
         .await;

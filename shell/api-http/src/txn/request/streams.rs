@@ -3,10 +3,7 @@
 use quorate_api::{
     streams as records,
     strict::integer,
-    txn::{
-        self as api, GroupPartition, NumberOrText,
-        v4::{TxnAck, TxnCommitOffset, TxnCompare},
-    },
+    txn::{self as api, GroupPartition, NumberOrText, TxnAck, TxnCommitOffset, TxnCompare},
 };
 use stream::{JobToken, NewRecord, OffsetCompare, Partition, Relation, TxnPart, TxnStep};
 use types::{ClusterVersion, Feature};

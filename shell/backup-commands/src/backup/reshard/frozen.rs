@@ -51,7 +51,7 @@ async fn save_shard(
     progress: &Progress,
 ) -> Result<(), ShardError> {
     let options = BackupOptions { format: FORMAT, is_eventual: true, known_segments: Default::default() };
-    let mut stream = SectionStream::of(keyspace.back_up_with(endpoint, shard, &options).await?);
+    let mut stream = SectionStream::of(keyspace.back_up(endpoint, shard, &options).await?);
     while let Some(found) = stream.take().await? {
         match found.section.kind() {
             Kind::Shard => {
