@@ -83,7 +83,6 @@ fn is_write(op: &Op) -> bool {
         | Op::Provisional(_)
         | Op::Catalog(
             CatalogOp::Show
-            | CatalogOp::Topology(_)
             | CatalogOp::Fact(FactOp::Get)
             | CatalogOp::Reshard(ReshardOp::Show),
         ) => false,
