@@ -134,8 +134,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let contract = node.contract(&keyspace).filter(|contract| contract.replication == Replication::Raft);
     options.shard = contract.filter(|it| it.shards > 1).and_then(|it| range.tagged_shard(it.sharding()));
     let shards = contract.map_or(1, |contract| contract.shards);
-    let digest =
-        digest.filter(|_| delimiter.is_empty() && node.cluster_version().has(Feature::FunctionCommits));
+    let digest = digest.filter(|_| delimiter.is_empty());
     let reader = RangeReader { node, keyspace, shards, revision, moment, values, descending, options };
     let Listing { items, folders, next, position, receipt } = match delimiter.is_empty() {
         true => reader.read(range, limit, time_limit).await?,
@@ -251,9 +250,10 @@ impl RangeReader {
                     let mismatch = of_shard.and_then(Result::err).or(position.of_all(1).err());
                     return Err(mismatch.unwrap_or_else(unexpected).into());
                 }
-                let has_position = receipt.degraded.is_none()
-                    && (self.shards == 1 || self.node.cluster_version().has(Feature::AcrossShards));
-                let own = receipt.revision.filter(|_| has_position).map(|revision| Position(vec![revision]));
+                let own = receipt
+                    .revision
+                    .filter(|_| receipt.degraded.is_none())
+                    .map(|revision| Position(vec![revision]));
                 (items, next, at.cloned().or(own))
             }
             _ => return Err(unexpected().into()),

@@ -21,7 +21,7 @@ use quorate_api::{
 };
 use tokio::time::Instant;
 use types::{
-    ClusterVersion, Feature, Receipt,
+    Receipt,
     contract::Read,
     limits::{KEY_BYTES_MAX, RANGE_BYTES_MAX},
 };
@@ -102,10 +102,13 @@ async fn differences(state: RequestState, uri: Uri, headers: HeaderMap) -> Resul
     let (shard, to, from) = (query.shard()?, required(&mut query, "to")?, query.known("from")?);
     let range = list::range(&mut query)?;
     query.end("to, from, shard, prefix, start, end, cursor")?;
-    let restores_deadlines = state.node()?.cluster_version().has(Feature::RewindDeadlines);
-    let (answer, receipt) =
-        ask(&state, &uri, &headers, RewindQuery::Differences { shard, to, from, range, restores_deadlines })
-            .await?;
+    let (answer, receipt) = ask(
+        &state,
+        &uri,
+        &headers,
+        RewindQuery::Differences { shard, to, from, range, restores_deadlines: true },
+    )
+    .await?;
     let RewindAnswer::Differences(page) = answer else { return Err(unexpected().into()) };
     let summary = |rewind::ValueSummary { value_bytes, value }| match value
         .as_deref()
@@ -143,14 +146,13 @@ async fn write(
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let RewindRequest { shard, to, from, drop_leases, keys } = txn::parse_object(&document.bytes)?;
     let keys = keys.into_iter().map(|key| key.0).collect();
-    let restores_deadlines = node.cluster_version().has(Feature::RewindDeadlines);
     let op = Op::Command(Command::Rewind(Rewind {
         shard,
         to,
         from,
         drops_leases: drop_leases,
         keys,
-        restores_deadlines,
+        restores_deadlines: true,
     }));
     let time_limit = deadline.saturating_duration_since(Instant::now());
     let request = Request { keyspace, op, options };

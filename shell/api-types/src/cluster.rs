@@ -20,7 +20,7 @@ pub struct ClusterStatus {
     pub observer: u64,
     /// ID of the cluster.
     pub cluster: String,
-    /// Whether the observer asked the other nodes. During an upgrade, it may report only its own view.
+    /// Always true: the observer has asked the other nodes.
     pub gathered: bool,
     /// The number of further failures that the cluster tolerates.
     pub tolerance: Tolerance,

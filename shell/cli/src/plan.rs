@@ -8,7 +8,7 @@ use planner::{Answer, FaultError, Faults, NodePlan, Outcome, Plan, Resize, Resiz
 use quorate::api::status::Status;
 use serde_json::json;
 use survey::plan::{Cluster, Plans};
-use types::{ClusterVersion, Contract, ErrorCode, Feature, NodeId, topology::ShardReplicas};
+use types::{Contract, ErrorCode, NodeId, topology::ShardReplicas};
 
 use crate::{
     args,
@@ -145,9 +145,8 @@ async fn check(connection: &args::Connection, json: bool) -> Result<(), Failure>
     let (_, answers) = status::ask_all(connection).await?;
     status::denial(&answers).map_or(Ok(()), Err)?;
     let Some(health) = status::HealthVerdict::of(args::KEYSPACE_DEFAULT, &answers).health else {
-        return Err(Failure::new(Exit::Unavailable, "no endpoint reports the health of the shards").next(
-            "`quorate status` shows the cause beside each endpoint, such as a timeout or a release before 0.5.0",
-        ));
+        return Err(Failure::new(Exit::Unavailable, "no endpoint reports the health of the shards")
+            .next("`quorate status` shows the cause beside each endpoint, such as a timeout"));
     };
     if health.failures_tolerated > Some(0) {
         say_result!(json, json!({ "health": health }), "{}", health.says);
@@ -214,12 +213,7 @@ async fn resize(
         return Err(Failure::usage(format!("node {node} is a standby node, and counts for no quorum"))
             .next("see `quorate node remove N --dry-run`, or `quorate standby switch --dry-run`"));
     }
-    // Release 0.1.0 has no cluster version.
-    let allows_data_nodes = args.nodes.is_some() || !cluster.data_nodes.is_empty() || {
-        let upgrade = args.connection.client()?.upgrade().send().await;
-        upgrade.is_ok_and(|upgrade| upgrade.cluster_version.has(Feature::Placement))
-    };
-    resize.data_nodes = allows_data_nodes.then(|| cluster.data_nodes.clone());
+    resize.data_nodes = Some(cluster.data_nodes.clone());
     let size = cluster.nodes.len() as u32;
     for (name, contract) in &mut cluster.contracts {
         let is_fixed =

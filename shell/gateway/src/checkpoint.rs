@@ -12,7 +12,7 @@ use node::{
 };
 use storage::{ReadRows, StoreError};
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, Feature, NodeId, Problem, SessionToken};
+use types::{ErrorCode, NodeId, Problem, SessionToken};
 
 use crate::{
     handle::{NodeHandle, RunningNode},
@@ -170,8 +170,7 @@ impl KeyRecords {
         })
     }
 
-    /// The string of this length that a [paged](KeyRecord::Paged) key has, and its expiry. `None` if the peer may be of
-    /// release 0.6.0.
+    /// The string of this length that a [paged](KeyRecord::Paged) key has, and its expiry. `None` if all keys are plain.
     ///
     /// # Errors
     /// If the checkpoint cannot be read.
@@ -189,12 +188,8 @@ impl KeyRecords {
                         let (view, key) = (view.clone(), key.to_vec());
                         blocking(move || key_records::read_piece(&view, &key, from)).await?
                     }
-                    Some(RecordSource::Peer(borrowed))
-                        if borrowed.node.link.view().cluster_version() >= Feature::LongStrings.since() =>
-                    {
-                        borrowed.read_piece(key, from).await?
-                    }
-                    _ => return Ok(None),
+                    Some(RecordSource::Peer(borrowed)) => borrowed.read_piece(key, from).await?,
+                    None => return Ok(None),
                 };
                 string.extend(piece);
             }

@@ -1,7 +1,7 @@
 //! Carries the addresses for the clients of Redis Cluster and Sentinel between nodes.
 
 use tokio::time::Instant;
-use types::{ClusterVersion, Feature, NodeId};
+use types::NodeId;
 
 use crate::{
     peers::{ClusterPort, Question, RedisDiscovery},
@@ -17,21 +17,17 @@ impl Gateway {
         };
     }
 
-    /// A peer's answer to the question for its port. `None` if no answer arrives in time, or if the cluster's version
-    /// has no such question.
+    /// A peer's answer to the question for its port. `None` if no answer arrives in time.
     pub async fn ask_cluster_port(
         &self,
         discovery: RedisDiscovery,
         peer: NodeId,
         deadline: Instant,
     ) -> Option<Option<ClusterPort>> {
-        let (feature, question) = match discovery {
-            RedisDiscovery::Cluster => (Feature::RedisCluster, Question::ClusterPort),
-            RedisDiscovery::Sentinel => (Feature::RedisSentinel, Question::SentinelPort),
+        let question = match discovery {
+            RedisDiscovery::Cluster => Question::ClusterPort,
+            RedisDiscovery::Sentinel => Question::SentinelPort,
         };
-        if !self.view().ok()?.cluster_version().has(feature) {
-            return None;
-        }
         let mut answers = self.access().peers.ask(&[peer], question, deadline).await;
         serde_json::from_value(answers.remove(&peer)?).ok()
     }

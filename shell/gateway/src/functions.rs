@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use node::{Fact, FactOp, api::redis::FUNCTIONS_FACT};
 use redis::Failure;
 pub use redis::{Libraries, OnConflict};
-use types::{ErrorCode, Feature, Problem, versions};
+use types::{ErrorCode, Problem};
 
 use crate::NodeHandle;
 
@@ -69,11 +69,6 @@ impl NodeHandle {
                     result => return Ok(result.map(drop)),
                 };
                 if attempts == 1 {
-                    versions::require(
-                        "a function",
-                        Feature::FourthRedisCommands.since(),
-                        self.cluster_version(),
-                    )?;
                     self.check_admin(&[Need::Root], action).await?;
                 }
                 match self.running().access.ask(FUNCTIONS_FACT, FactOp::Put { value, revision }).await {

@@ -85,7 +85,7 @@ pub(crate) enum LoanQuestion {
         loan: u64,
         keys: Vec<String>,
     },
-    /// Reads a piece of a long string, whose key is in base64. Asked from cluster version 12 on.
+    /// Reads a piece of a long string, whose key is in base64.
     Piece {
         loan: u64,
         key: String,

@@ -8,7 +8,7 @@ use keyspace::Query;
 use node::{NodeStatus, Op, Request};
 use serde_json::Value;
 use tokio::time::Instant;
-use types::{ClusterVersion, Contract, Feature, NodeId, Problem, contract::Read};
+use types::{Contract, NodeId, Problem, contract::Read};
 
 use crate::{
     access::Strictness,
@@ -148,12 +148,8 @@ impl RunningNode {
 }
 
 impl NodeHandle {
-    /// Asks another node for its status, once. `None` if no answer arrives in time, below cluster version 7, or if the
-    /// caller lacks `monitor`.
+    /// Asks another node for its status, once. `None` if no answer arrives in time, or if the caller lacks `monitor`.
     pub async fn peer_status(&self, peer: NodeId, time_limit: Duration) -> Option<Value> {
-        if !self.cluster_version().has(Feature::PeerQuestions) {
-            return None;
-        }
         self.pass().check_own("read status", Need::Cluster(Action::Monitor)).await.ok()?;
         let peers = &self.running().access.peers;
         peers.ask(&[peer], Question::Status, Instant::now() + time_limit).await.remove(&peer)

@@ -1,5 +1,4 @@
-//! Questions to the other nodes, and their answers. The messages are JSON, and may be sent only from cluster version 7
-//! on.
+//! Questions to the other nodes, and their answers. The messages are JSON.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -42,7 +41,7 @@ enum Message {
 pub(crate) enum Question {
     /// A node answers once its policies have this revision of the fact.
     Has { fact: String, revision: u64 },
-    /// A node answers with a part of its timeline. The question is never repeated. Release 0.3.0 ignores it.
+    /// A node answers with a part of its timeline. The question is never repeated.
     Events { since_ms: u64, until_ms: u64 },
     /// A node answers with its APIs, and its recent clients without a user.
     Report,
@@ -50,8 +49,7 @@ pub(crate) enum Question {
     Top(TopQuestion),
     /// A node answers with the status of its replicas of a keyspace, by shard. The question is never repeated.
     Replicas { keyspace: String },
-    /// A node answers from a checkpoint that it keeps for the peer. The question is never repeated. Release 0.4.0
-    /// ignores it.
+    /// A node answers from a checkpoint that it keeps for the peer. The question is never repeated.
     Loan(LoanQuestion),
     /// A node answers once it follows this revision of `notify-keyspace-events`.
     RedisEvents { revision: u64 },

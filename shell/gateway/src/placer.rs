@@ -5,7 +5,7 @@ use std::time::Duration;
 use access::Need;
 use futures_util::future::BoxFuture;
 use node::{CatalogAnswer, CatalogOp, PlacerOp, PlacerStatus};
-use types::{ClusterVersion, Feature, NodeId, Problem};
+use types::{NodeId, Problem};
 
 use crate::{handle::NodeHandle, mismatch::unexpected, typed_calls::Scope};
 
@@ -27,7 +27,7 @@ impl NodeHandle {
     /// has begun, so a failure is only logged.
     pub(crate) async fn keep_leader(&self, keyspace: String, node: NodeId) {
         let has_preference = self.contract(&keyspace).is_some_and(|it| it.is_placed() || it.shards > 1);
-        if !has_preference || !self.cluster_version().has(Feature::Placement) {
+        if !has_preference {
             return;
         }
         let handle = self.under(vec![Need::AdminOrOperator(keyspace.clone().into())]);

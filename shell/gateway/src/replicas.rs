@@ -10,7 +10,7 @@ use host::replica::ReplicaView;
 use keyspace::no_copy_here;
 use node::NodeStatus;
 use tokio::time::Instant;
-use types::{ClusterVersion, Contract, Feature, NodeId, Problem, Role};
+use types::{Contract, NodeId, Problem, Role};
 
 use crate::{
     handle::{NodeHandle, RunningNode},
@@ -89,7 +89,7 @@ async fn find(node: &RunningNode, status: &NodeStatus, keyspace: &str, wanted: W
         .filter(|shard| !found.contains_key(shard) || wanted == Wanted::Leaders && follows(*shard));
     let mut missing: BTreeMap<u32, Vec<NodeId>> = missing.map(|shard| (shard, sources(shard))).collect();
     let mut peers: BTreeSet<NodeId> = missing.values().flatten().copied().collect();
-    peers.retain(|peer| *peer != status.node && view.cluster_version().has(Feature::Placement));
+    peers.remove(&status.node);
     let deadline = Instant::now() + ASK_TIMEOUT;
     let ask = |peer: NodeId| async move {
         let question = Question::Replicas { keyspace: keyspace.to_owned() };

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use access::{Action, Api, Need};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
-use types::{ClusterVersion, Feature, NodeId, Problem};
+use types::{NodeId, Problem};
 
 use crate::{
     caller::Caller, handle::NodeHandle, observe::TimedCall, peers::Question, slow::SlowReport, state::Gateway,
@@ -56,9 +56,8 @@ impl Gateway {
             let node = self.node(caller)?;
             let mut reports = SlowReports::from([(self.node_id(), Some(node.slow_requests().await?))]);
             let peers: Vec<NodeId> = node.topology().borrow().peers_of(self.node_id()).collect();
-            let asked = if node.cluster_version().has(Feature::PeerQuestions) { &peers[..] } else { &[] };
             let mut answers =
-                self.access().peers.ask(asked, Question::Slow, Instant::now() + time_limit).await;
+                self.access().peers.ask(&peers, Question::Slow, Instant::now() + time_limit).await;
             for peer in peers {
                 let report = answers.remove(&peer).and_then(|answer| serde_json::from_value(answer).ok());
                 reports.insert(peer, report.map(|report| node.with_readable_names(report)));

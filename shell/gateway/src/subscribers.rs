@@ -6,7 +6,7 @@ use host::run::NodeView;
 use node::api::redis::EVENTS_FACT;
 use serde_json::Value;
 use tokio::time::Instant;
-use types::{ClusterVersion, Feature, NodeId};
+use types::NodeId;
 
 use crate::{
     peers::{Peers, Question, SubscribersSink},
@@ -43,12 +43,8 @@ impl Gateway {
         );
     }
 
-    /// Sends an update once, and returns whether the peer has accepted it. `None` if no answer arrives in time, or if
-    /// the cluster's version has no such updates.
+    /// Sends an update once, and returns whether the peer has accepted it. `None` if no answer arrives in time.
     pub async fn send_subscribers(&self, peer: NodeId, update: Value, deadline: Instant) -> Option<bool> {
-        if !self.view().ok()?.cluster_version().has(Feature::SubscriberCounts) {
-            return None;
-        }
         self.access().peers.ask(&[peer], Question::Subscribers(update), deadline).await.get(&peer)?.as_bool()
     }
 }

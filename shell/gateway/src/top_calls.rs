@@ -9,7 +9,7 @@ use quorate_api::top::{Busiest, Busy, LargeKey, LargestKeys, TOP_ROWS_MAX, TOP_W
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
-use types::{ClusterVersion, Contract, Feature, NodeId, Problem, SYSTEM_KEYSPACE, contract::Replication};
+use types::{Contract, NodeId, Problem, SYSTEM_KEYSPACE, contract::Replication};
 
 use crate::{
     handle::{NodeHandle, RunningNode},
@@ -133,14 +133,12 @@ impl Gateway {
     ) -> (Vec<T>, Vec<u64>) {
         let mut peers: Vec<NodeId> = node.topology().borrow().peers_of(self.node_id()).collect();
         let mut reports = Vec::new();
-        if node.cluster_version().has(Feature::TopQuestions) {
-            let answers =
-                self.access().peers.ask(&peers, Question::Top(question), Instant::now() + TOP_WAIT).await;
-            for (peer, answer) in answers {
-                if let Ok(report) = serde_json::from_value(answer) {
-                    reports.push(report);
-                    peers.retain(|missing| *missing != peer);
-                }
+        let answers =
+            self.access().peers.ask(&peers, Question::Top(question), Instant::now() + TOP_WAIT).await;
+        for (peer, answer) in answers {
+            if let Ok(report) = serde_json::from_value(answer) {
+                reports.push(report);
+                peers.retain(|missing| *missing != peer);
             }
         }
         (reports, peers.into_iter().map(|peer| peer.0).collect())

@@ -76,7 +76,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, Http
     let split = snapshot.current().find_map(|sample| sample.split.clone());
     let alarm =
         split.iter().map(|split| Warning { node: None, keyspace: None, message: split.message.clone() });
-    let mut warnings = Vec::from_iter(alarm.chain((!snapshot.is_gathered).then(|| not_gathered(observer))));
+    let mut warnings = Vec::from_iter(alarm);
     let conditions = survey::conditions::gathered(own_view, &statuses);
     let health = health::in_body(&shards, &conditions, &reshards)
         .map(|health| survey::split::overrule(health, split.as_ref()));
@@ -114,7 +114,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, Http
     Ok(Json(ClusterStatus {
         observer,
         cluster: state.cluster().to_string(),
-        gathered: snapshot.is_gathered,
+        gathered: true,
         tolerance,
         nodes: nodes.into_iter().map(|member| with_status(member, &snapshot)).collect(),
         changing,
@@ -152,14 +152,6 @@ fn contracts(node: &NodeHandle) -> BTreeMap<String, Contract> {
     let mut contracts = node.contracts();
     contracts.retain(|name, _| name != SYSTEM_KEYSPACE && types::shard::split_successor(name).is_none());
     contracts
-}
-
-fn not_gathered(observer: u64) -> Warning {
-    let message = format!(
-        "this is only the view of node {observer}: nodes share their status from cluster version 7 on; see \
-         `quorate upgrade status`"
-    );
-    Warning { node: None, keyspace: None, message }
 }
 
 fn with_status(member: Node, snapshot: &Snapshot) -> ClusterNode {

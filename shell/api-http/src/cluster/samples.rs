@@ -20,7 +20,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
 };
-use types::{ClusterVersion, Feature, NodeId};
+use types::NodeId;
 
 use crate::{HttpApi, status};
 
@@ -101,8 +101,6 @@ pub(super) struct ReceivedSample {
 #[derive(Debug)]
 pub(super) struct Snapshot {
     pub(super) own: Arc<Sample>,
-    /// Whether the cluster's version allows questions to the peers.
-    pub(super) is_gathered: bool,
     /// The last sample of each node, this node included.
     pub(super) last: BTreeMap<u64, ReceivedSample>,
     /// The time after which a sample is current.
@@ -153,19 +151,16 @@ impl PeerSamples {
         let status = &own.status;
         let shards = remote_shards + status.groups.len() + status.leaderless.len() + status.paxos.len();
         let every = ROUND_EVERY + ROUND_EVERY_PER_SHARD * shards as u32;
-        let is_gathered = node.cluster_version().has(Feature::PeerQuestions);
-        if is_gathered {
-            let begun = self.join_round(node, &status.peers, every);
-            let is_complete = |last: &BTreeMap<u64, ReceivedSample>| {
-                let mut heard = status.peers.iter().filter(|peer| survey::hears(status, peer.node));
-                heard.all(|peer| last.get(&peer.node).is_some_and(|last| last.at >= begun))
-            };
-            let mut arrivals = self.last.subscribe();
-            let _ = timeout_at(begun + CLIENT_WAIT, arrivals.wait_for(is_complete)).await;
-        }
+        let begun = self.join_round(node, &status.peers, every);
+        let is_complete = |last: &BTreeMap<u64, ReceivedSample>| {
+            let mut heard = status.peers.iter().filter(|peer| survey::hears(status, peer.node));
+            heard.all(|peer| last.get(&peer.node).is_some_and(|last| last.at >= begun))
+        };
+        let mut arrivals = self.last.subscribe();
+        let _ = timeout_at(begun + CLIENT_WAIT, arrivals.wait_for(is_complete)).await;
         let mut last = self.last.borrow().clone();
         last.insert(status.node, ReceivedSample { sample: own.clone(), at: now });
-        Snapshot { own, is_gathered, last, current_since: now.checked_sub(every + ANSWER_WAIT) }
+        Snapshot { own, last, current_since: now.checked_sub(every + ANSWER_WAIT) }
     }
 
     /// Begins a round unless the last one is younger than `every`. Returns the start of the round.

@@ -104,10 +104,6 @@ impl Call {
         &self.headers
     }
 
-    pub(super) fn cluster_version(&self) -> Result<u32, Problem> {
-        Ok(self.state.view()?.cluster_version())
-    }
-
     /// Makes the reads of a request strong, because it decides a change from them.
     pub(super) fn strong(mut self) -> Call {
         self.options.read = Some(Read::Strong);

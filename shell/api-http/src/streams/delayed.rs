@@ -120,9 +120,6 @@ pub(super) async fn page(
 
 /// The numbers for the description of the stream in the path; `None` while they are unknown.
 pub(super) async fn counts(call: &Call) -> Result<Option<api::DelayedCounts>, Problem> {
-    if !call.cluster_version()?.has(Feature::Schedules) {
-        return Ok(None);
-    }
     match call.streams()?.query(Query::Delayed { stream: call.name(), query: DelayedQuery::Counts }).await {
         Ok(Answer::Delayed(DelayedAnswer::Counts(counts))) => Ok(counts.map(|it| api::DelayedCounts {
             records: it.records,

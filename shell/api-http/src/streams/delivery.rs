@@ -10,7 +10,7 @@ use stream::{
     consume::{self, Poll, PollResult, Streams},
     limits::LEASE_MS_MAX,
 };
-use types::{Applied, ClusterVersion, ErrorCode, Feature, Problem};
+use types::{Applied, ErrorCode, Problem};
 
 use super::{
     CHANGE_ERRORS, GROUP,
@@ -64,7 +64,6 @@ async fn poll(state: RequestState, call: Call, body: Body) -> Result<Response, H
     let lease_ms @ 1..=LEASE_MS_MAX = lease_ms.unwrap_or(LEASE_MS_DEFAULT) else {
         return Err(invalid_field("lease_ms", format!("it must be within 1 to {LEASE_MS_MAX}")));
     };
-    let accepts_id = call.cluster_version()?.has(Feature::CommitStreamIds);
     let is_repeated = call.headers().get(REPEATED_HEADER).is_some_and(|value| value == "true");
     let call = call.strong().waiting(wanted.wait_ms);
     let (access, poll) = (
@@ -87,7 +86,7 @@ async fn poll(state: RequestState, call: Call, body: Body) -> Result<Response, H
         Some(claim) => page_position(poll.stream.clone(), claim.partition, &claim.page),
         None => unknown_position(poll.stream.clone()),
     };
-    let stream_id = claim.as_ref().filter(|_| accepts_id).map(|claim| claim.page.id);
+    let stream_id = claim.as_ref().map(|claim| claim.page.id);
     let answer = |receipt| PollAnswer {
         stream: poll.stream,
         delivery: match delivery {
@@ -133,7 +132,7 @@ async fn commit(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let change = Change::Settle { group: call.name(), at: at.clone(), token, next, retry_in_ms };
     // The token makes a repetition safe, as an idempotency key does.
     let (_, receipt) = call.change(change, 0).await.map_err(HttpProblem::under_key)?;
-    if retry_in_ms.is_some() && call.cluster_version()?.has(Feature::SharedGroups) {
+    if retry_in_ms.is_some() {
         // The commit is applied. After a failure, a later poll makes the dead letter.
         consume::bury_exhausted(&call.streams()?, &call.name(), &at).await.ok();
     }

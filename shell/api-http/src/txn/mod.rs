@@ -73,7 +73,7 @@ async fn post(
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let (mut txn, on_streams) = request::parse(&document.bytes)?;
     txn.validate()?;
-    on_streams.check_commits(node.cluster_version())?;
+    on_streams.check_commits()?;
     if remembers_success {
         if idempotency_key.is_none() || !txn.otherwise.is_empty() || !on_streams.otherwise.is_empty() {
             let message = "remember=success needs an Idempotency-Key, and an empty `else`";

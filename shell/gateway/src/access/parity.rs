@@ -13,7 +13,7 @@ use access::{ANONYMOUS, Api, Record};
 use host::run::Members;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
-use types::{ClusterVersion, ErrorCode, Feature, NodeId, Problem};
+use types::{ErrorCode, NodeId, Problem};
 
 use super::{AccessState, ApiSetup, peers::Report, title};
 use crate::peers::Question;
@@ -171,9 +171,7 @@ impl AccessState {
         let mut logged = None;
         loop {
             sleep(ASK_EVERY).await;
-            if self.cluster_version().has(Feature::PeerQuestions) {
-                self.ask_for_setups().await;
-            }
+            self.ask_for_setups().await;
             let warning = self.setup_warning();
             if let Some(new) = warning.as_ref().filter(|_| warning != logged) {
                 tracing::warn!("{new}");

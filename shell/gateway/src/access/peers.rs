@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
-use types::{ClusterVersion, Feature, NodeId};
+use types::NodeId;
 
 use super::{AccessState, ApiSetup, UnknownClient};
 use crate::peers::{Answers, Question};
@@ -65,11 +65,9 @@ impl AccessState {
         }
     }
 
-    /// The answers of the other nodes, and the nodes that have not answered by the deadline. Below cluster version 7,
-    /// no node is asked.
+    /// The answers of the other nodes, and the nodes that have not answered by the deadline.
     pub(crate) async fn ask_peers(&self, question: Question, deadline: Instant) -> (Answers, Vec<NodeId>) {
-        let Some(link) = self.link.get().filter(|_| self.cluster_version().has(Feature::PeerQuestions))
-        else {
+        let Some(link) = self.link.get() else {
             return Default::default();
         };
         let mut nodes: Vec<NodeId> = link.view().topology().borrow().peers_of(self.node).collect();

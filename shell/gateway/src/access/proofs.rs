@@ -17,7 +17,7 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout_at},
 };
-use types::{Applied, ClusterVersion, ErrorCode, Feature, Problem};
+use types::{Applied, ErrorCode, Problem};
 
 use super::{
     AccessState, KAFKA_FACT, RECORD_FACT, etcd_fact, facts, proof_file::StoredProof, state::TIME_LIMIT,
@@ -131,8 +131,7 @@ impl AccessState {
     /// Waits until the policies have every revocation that has been acknowledged.
     pub(super) async fn require_current(&self) -> Result<(), Problem> {
         let is_recent = self.proofs.freshness().admits(access::Strictness::Strict, 0, self.clock.mono_ms());
-        // In earlier versions, a change does not wait for the other nodes.
-        if is_recent && self.cluster_version().has(Feature::PeerQuestions) {
+        if is_recent {
             return Ok(());
         }
         self.prove(TIME_LIMIT).await
@@ -182,16 +181,11 @@ impl AccessState {
             freshness.expires_ms(kind, stale_s(policies.record(), strictness)).unwrap_or(0)
         };
         let (has_record, has_etcd_realm) = (policies.has_record(), policies.has_etcd_realm());
-        // In earlier versions, a change does not wait for the other nodes, so each request needs a proof of its own.
-        let etcd_ms = match has_etcd_realm && !self.cluster_version().has(Feature::PeerQuestions) {
-            true => 0,
-            false => until_ms(Strictness::Strict, has_record || has_etcd_realm),
-        };
         // Until access control is enforced, no revocation concerns a client without a login.
         let anonymous = if policies.record().is_enforced { Strictness::Weak } else { Strictness::Lenient };
         for (deadline, ms) in [
             (&self.proofs.anonymous_weak_until_ms, until_ms(anonymous, has_record)),
-            (&self.proofs.etcd_until_ms, etcd_ms),
+            (&self.proofs.etcd_until_ms, until_ms(Strictness::Strict, has_record || has_etcd_realm)),
             (&self.proofs.strict_until_ms, until_ms(Strictness::Strict, has_record)),
             (&self.proofs.realm_weak_until_ms, until_ms(Strictness::Weak, true)),
             (&self.proofs.weak_until_ms, until_ms(Strictness::Weak, has_record)),

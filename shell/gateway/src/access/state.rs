@@ -20,7 +20,7 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout_at},
 };
-use types::{ErrorCode, NodeId, Problem, versions};
+use types::{ErrorCode, NodeId, Problem};
 
 use super::{
     AccessOptions, Policies, Strictness, audit::Audit, facts, key_fetches::KeyFetches,
@@ -145,10 +145,6 @@ impl AccessState {
     /// The wall clock, as a majority of the nodes has it.
     pub(crate) fn now_ms(&self) -> u64 {
         self.link.get().map_or_else(|| self.clock.now().wall_ms, |link| link.view().wall_ms())
-    }
-
-    pub(super) fn cluster_version(&self) -> u32 {
-        self.link.get().map_or(versions::FIRST, |link| link.view().cluster_version())
     }
 
     /// Whether the node had a newer record before this start than it has now, as it does while it starts.

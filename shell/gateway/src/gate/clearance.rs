@@ -8,7 +8,7 @@ use keyspace::{
 use node::{Op, RedisAnswer, Reply, ReplyBody, Request};
 use stream::Change;
 use tokio::time::Instant;
-use types::{Applied, ClusterVersion, Contract, Feature, Problem, SYSTEM_KEYSPACE, contract::Read};
+use types::{Applied, Contract, Problem, SYSTEM_KEYSPACE, contract::Read};
 
 use super::{
     AUDITED_NEEDS_MAX, PROOF_WAIT, Pass, calls, first_missing,
@@ -128,7 +128,6 @@ impl Pass {
     fn restrict_revocation(&self, request: &mut Request) -> Result<(), Problem> {
         if let Op::Command(Command::Lease(command)) | Op::Once(_, Command::Lease(command)) = &mut request.op
             && let LeaseCommand::Revoke { id } = *command
-            && self.gate.link.view().cluster_version().has(Feature::RevokeWithin)
         {
             let ranges = self.with_rights(|rights| rights.key_ranges(Action::Write, &request.keyspace))?;
             let ranges =

@@ -10,7 +10,7 @@ use access::{Change, IssuerSettings, Need, Record};
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use oidc::{Refusal, fetch_keys, read_keys};
 use tokio::time::Instant;
-use types::{ErrorCode, Feature, Problem, versions};
+use types::{ErrorCode, Problem};
 
 use super::changes::{CHANGE_ACTION, PROOF_TIME_LIMIT};
 use crate::{
@@ -75,7 +75,6 @@ impl NodeHandle {
     ) -> BoxFuture<'_, Result<Changed, Problem>> {
         Box::pin(async move {
             self.pass().check(CHANGE_ACTION, &[Need::Root]).await?;
-            versions::require("an issuer", Feature::Issuers.since(), self.cluster_version())?;
             settings.check(&issuer)?;
             let keys = match fixed_keys {
                 Some(document) => read_keys(document.as_bytes()),

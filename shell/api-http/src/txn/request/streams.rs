@@ -6,7 +6,6 @@ use quorate_api::{
     txn::{self as api, GroupPartition, NumberOrText, TxnAck, TxnCommitOffset, TxnCompare},
 };
 use stream::{JobToken, NewRecord, OffsetCompare, Partition, Relation, TxnPart, TxnStep};
-use types::{ClusterVersion, Feature};
 
 use super::invalid_field;
 use crate::{HttpProblem, streams::new_record};
@@ -35,10 +34,10 @@ impl StreamPart {
     }
 
     /// Refuses a commit that does not name its stream's ID. It could skip the records of a later stream of that name.
-    pub(in crate::txn) fn check_commits(&self, cluster_version: u32) -> Result<(), HttpProblem> {
+    pub(in crate::txn) fn check_commits(&self) -> Result<(), HttpProblem> {
         for (branch, steps) in [("then", &self.then), ("else", &self.otherwise)] {
             let unnamed = steps.iter().find(|(_, step)| matches!(step, TxnStep::CommitOffset { .. }));
-            if let Some((at, _)) = unnamed.filter(|_| cluster_version.has(Feature::CommitStreamIds)) {
+            if let Some((at, _)) = unnamed {
                 let reason =
                     "it is missing; send the stream_id of the poll or the read that gave the records";
                 return Err(invalid_field(&format!("{branch}[{at}].commit_offset.stream_id"), reason));

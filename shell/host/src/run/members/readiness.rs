@@ -12,7 +12,7 @@ use std::{
 
 use node::{GroupStatus, LeaderlessStatus, NodeStatus, suspicion::PeerStatus};
 use tokio::time::{Instant, sleep};
-use types::{ClusterVersion, Feature, GroupId, NodeId, describe_shards, members::is_majority};
+use types::{GroupId, NodeId, describe_shards, members::is_majority};
 
 use super::{MemberRequest, Members, Outcome};
 use crate::run::NodeLink;
@@ -98,7 +98,7 @@ impl Members {
         let (started, mut progress) = (Instant::now(), Progress::default());
         loop {
             let steps = match link.status().await {
-                Ok(status) => self.check_progress(&link, &status, &mut progress).await,
+                Ok(status) => self.check_progress(&status, &mut progress).await,
                 Err(problem) => AwaitedSteps::both(problem.message),
             };
             let is_done = steps.of_all.is_none();
@@ -110,12 +110,7 @@ impl Members {
         }
     }
 
-    async fn check_progress(
-        self: &Arc<Self>,
-        link: &NodeLink,
-        status: &NodeStatus,
-        progress: &mut Progress,
-    ) -> AwaitedSteps {
+    async fn check_progress(self: &Arc<Self>, status: &NodeStatus, progress: &mut Progress) -> AwaitedSteps {
         progress.goals.retain(|_, (_, asked)| asked.elapsed() < GOALS_VALID);
         let unanswered = self.request_goals(status, progress).await.err();
         self.excuse_stopped(status, progress).await;
@@ -141,21 +136,17 @@ impl Members {
             }
             missing.of_all = Some(step);
         }
-        // In earlier versions, a long value can stop a shard's replication until the upgrade is finalized.
-        if link.view().cluster_version().has(Feature::LeaderlessPieces) {
-            let contacts = self.contacts(status);
-            let (has_quorum, is_connected) =
-                (self.no_quorum_contact(status).is_none(), missing.of_led.is_none());
-            for shard in &status.leaderless {
-                if has_changes_of(shard, &contacts) {
-                    progress.done.extend(has_quorum.then_some(shard.group));
-                    progress.excused.extend(is_connected.then_some(shard.group));
-                }
-                if !progress.done.contains(&shard.group) {
-                    missing.of_all = Some(format!("its replica of {} may lack changes", shard.keyspace));
-                    if !progress.was_fit && !progress.excused.contains(&shard.group) {
-                        missing.of_led.clone_from(&missing.of_all);
-                    }
+        let contacts = self.contacts(status);
+        let (has_quorum, is_connected) = (self.no_quorum_contact(status).is_none(), missing.of_led.is_none());
+        for shard in &status.leaderless {
+            if has_changes_of(shard, &contacts) {
+                progress.done.extend(has_quorum.then_some(shard.group));
+                progress.excused.extend(is_connected.then_some(shard.group));
+            }
+            if !progress.done.contains(&shard.group) {
+                missing.of_all = Some(format!("its replica of {} may lack changes", shard.keyspace));
+                if !progress.was_fit && !progress.excused.contains(&shard.group) {
+                    missing.of_led.clone_from(&missing.of_all);
                 }
             }
         }
@@ -171,7 +162,7 @@ impl Members {
         let overdue = status.settled_groups().filter(is_overdue).map(|group| group.group);
         let (mut stopped, mut has_witness) = (BTreeSet::from_iter(overdue.filter(is_open)), false);
         for peer in self.contacts(status) {
-            if stopped.is_empty() || peer == self.node || self.state_of(peer).cluster_version.is_none() {
+            if stopped.is_empty() || peer == self.node {
                 continue;
             }
             if let Ok(Outcome::Report(report)) =
@@ -198,8 +189,7 @@ impl Members {
         for group in status.settled_groups() {
             let is_open = !progress.done.contains(&group.group) && !progress.goals.contains_key(&group.group);
             let Some(leader) = group.leader.filter(|_| is_open) else { continue };
-            // Release 0.1.0 states no cluster version, and answers no requests of members.
-            if leader == self.node || self.state_of(leader).cluster_version.is_none() {
+            if leader == self.node {
                 progress.goals.insert(group.group, (group.last_index, now));
             } else {
                 leaders.insert(leader);
