@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use access::{Action, Need};
 use futures_util::future::BoxFuture;
-use host::run::replace_disk;
 use node::{CatalogAnswer, CatalogOp, Op, Options, Request, TopologyAnswer, TopologyOp, UpgradeOp};
 use tokio::time::{sleep, timeout};
 use types::{
@@ -15,7 +14,6 @@ use types::{
 
 use crate::{
     caller::Caller,
-    gate::Administration,
     handle::{NodeHandle, RunningNode},
     join_token::{JoinToken, certificates_in},
     member::Member,
@@ -179,13 +177,7 @@ impl NodeHandle {
     /// Lets a member that has lost its disk take part with the empty disk on which it runs.
     pub async fn replace_disk(&self, member: NodeId, accepts_data_loss: bool) -> Result<KnownStart, Problem> {
         let members = &self.running().members;
-        let need = Need::Cluster(Action::Operate);
-        if !self.cluster_version().has(Feature::NodeChanges) {
-            let resource = format!("replacement of the disk of node {member}");
-            let call = Administration { action: "change nodes", resource, frees_space: true };
-            return self.pass().administer(call, need, replace_disk(members, member)).await;
-        }
-        self.pass().check_own("change nodes", need).await?;
+        self.pass().check_own("change nodes", Need::Cluster(Action::Operate)).await?;
         let start = members.empty_disk_of(member)?;
         let new_disk = Some(start.disk);
         let change = TopologyChange::ReplaceDisk { node: member, new_disk, accepts_data_loss };

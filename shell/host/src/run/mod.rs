@@ -37,7 +37,7 @@ pub use degradation::{Decisions, Degradation};
 pub use inbox::Scrub;
 pub use leadership::{Lead, Leadership};
 pub use link::{NodeLink, PendingResponse};
-pub use members::{MemberState, Members, Participation, replace_disk};
+pub use members::{MemberState, Members, Participation};
 pub use observer::{Observer, RequestTimes};
 pub use start::{Host, HostOptions, PeerNetwork, RecoveredNode};
 pub use stop::{EXIT_BROKEN_INVARIANT, EXIT_DISK, guard};

@@ -1,5 +1,5 @@
-//! Messages between members when a disk is marked or replaced. They are JSON: they are rare, and later releases may add
-//! fields.
+//! Messages between members about their disks and their progress. They are JSON: they are rare, and later releases may
+//! add fields.
 
 use node::roster::Report;
 use serde::{Deserialize, Serialize};
@@ -26,10 +26,6 @@ pub(super) enum Message {
 pub(super) enum MemberRequest {
     /// Requests the receiver's record of this member's disk, and the progress of the receiver's groups.
     Report { about: NodeId },
-    /// Requests that the registers of all Paxos keyspaces are decided again.
-    DecideAnew { run: u64 },
-    /// Requests that the receiver records this disk as the member's.
-    Accept { node: NodeId, start: KnownStart },
     /// Requests that the receiver records this mark of the sender's disk. Sent from cluster version 13 on.
     Mark { node: NodeId, mark: KnownStart },
 }

@@ -1,10 +1,4 @@
-//! The members of the cluster as this node knows them, and the replacement of a member's lost disk below cluster
-//! version 7. Later versions replace a disk by the topology.
-//!
-//! The node that receives the request asks all others for the state that they have, and `node::roster::Replacement`
-//! decides with it. The node then lets the others decide Paxos registers again, and finally asks each to record the
-//! new disk. Nothing changes before that last step, so the replacement can be interrupted anywhere and started
-//! again.
+//! The members of the cluster as this node knows them, and the requests between them.
 
 mod marks;
 mod messages;
@@ -21,13 +15,13 @@ use std::{
 };
 
 use node::{
-    Input, Mismatch,
-    roster::{DiskKnowledge, PeerDisk, Replacement, ReplacementError, Report},
+    Mismatch,
+    roster::{DiskKnowledge, PeerDisk, ReplacementError, Report},
 };
 use tokio::{
     sync::{OnceCell, Semaphore, oneshot},
     task::spawn_blocking,
-    time::{Instant, sleep, timeout},
+    time::timeout,
 };
 use types::{DiskId, ErrorCode, KnownStart, NodeId, Problem, versions};
 use wire::{PeerBody, PeerMessage};
@@ -38,12 +32,6 @@ use messages::{MemberRequest, Message, Outcome};
 
 /// Time limit for another member's response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for followers to catch up with the committed entries.
-const LAG_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for which one request waits for registers to be decided again. The next request continues where it ended.
-const REGISTERS_TIMEOUT: Duration = Duration::from_secs(20);
-/// Polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Requests of peers that are handled concurrently; others are ignored.
 const ANSWERING_MAX: usize = 16;
 
@@ -56,7 +44,6 @@ pub struct Members {
     asked: Mutex<BTreeMap<u64, oneshot::Sender<Result<Outcome, String>>>>,
     numbers: AtomicU64,
     answering: Arc<Semaphore>,
-    replacing: tokio::sync::Mutex<()>,
     catching_up: Mutex<readiness::AwaitedSteps>,
 }
 
@@ -106,12 +93,6 @@ pub enum Participation {
     Down,
 }
 
-/// Lets a member that has lost its disk take part with its new one. This is no method of [`Members`], so that the
-/// gateway can show the members to the APIs without allowing changes.
-pub async fn replace_disk(members: &Arc<Members>, node: NodeId) -> Result<KnownStart, Problem> {
-    members.replace(node).await
-}
-
 impl Members {
     pub(crate) fn new(node: NodeId, disks: Arc<Disks>) -> Members {
         Members {
@@ -121,7 +102,6 @@ impl Members {
             asked: Mutex::default(),
             numbers: AtomicU64::new(1),
             answering: Arc::new(Semaphore::new(ANSWERING_MAX)),
-            replacing: tokio::sync::Mutex::default(),
             catching_up: Mutex::new(readiness::AwaitedSteps::both("it has just started".to_owned())),
         }
     }
@@ -170,7 +150,15 @@ impl Members {
     /// # Errors
     /// If this node has not refused such a disk.
     pub fn empty_disk_of(&self, node: NodeId) -> Result<KnownStart, Problem> {
-        self.refuse_own_disk(node)?;
+        if node == self.node {
+            let message =
+                format!("node {node} cannot replace its own disk: the other members must record it");
+            return Err(Problem::not_applied(
+                ErrorCode::Unavailable,
+                message,
+                "send the command to another node",
+            ));
+        }
         let (seen, is_member) = self.disks.read(|roster| {
             let topology = roster.topology();
             let is_member = topology.nodes.contains_key(&node) || topology.invitations.contains_key(&node);
@@ -187,14 +175,6 @@ impl Members {
                 ReplacementError::NotHeard { node, by: self.node }
             }
         }))
-    }
-
-    fn refuse_own_disk(&self, node: NodeId) -> Result<(), Problem> {
-        if node != self.node {
-            return Ok(());
-        }
-        let message = format!("node {node} cannot replace its own disk: the other members must record it");
-        Err(refused(message, "send the command to another node"))
     }
 
     fn own(&self) -> MemberState {
@@ -237,71 +217,6 @@ impl Members {
         }
     }
 
-    /// Replaces a member's recorded disk with the empty disk on which it runs now.
-    ///
-    /// # Errors
-    /// The condition that is not met; then nothing has changed. Or the member that did not confirm; then repeating
-    /// the request completes the replacement.
-    async fn replace(self: &Arc<Self>, node: NodeId) -> Result<KnownStart, Problem> {
-        self.refuse_own_disk(node)?;
-        let Ok(_one) = self.replacing.try_lock() else {
-            return Err(refused("this node is already replacing a disk", "wait until the replacement ends"));
-        };
-        let replacement =
-            Replacement::begin(node, &self.bound(), &self.reports(node).await).map_err(unmet)?;
-        self.until_caught_up(node, &replacement).await?;
-        self.until_decided_anew(node, &replacement).await?;
-        let start = replacement.start();
-        for other in self.others(node) {
-            self.ask(other, MemberRequest::Accept { node, start }).await.map_err(|reason| {
-                Problem::unknown(
-                    ErrorCode::Unavailable,
-                    format!(
-                        "node {other} did not confirm that it recorded the new disk of node {node}: {reason}"
-                    ),
-                    "repeat the command: it completes the replacement",
-                )
-            })?;
-        }
-        tracing::info!(%node, disk = %start.disk, "a member's new disk replaced its lost disk");
-        Ok(start)
-    }
-
-    async fn until_caught_up(self: &Arc<Self>, node: NodeId, begun: &Replacement) -> Result<(), Problem> {
-        let deadline = Instant::now() + LAG_TIMEOUT;
-        loop {
-            match begun.check(&self.bound(), &self.reports(node).await) {
-                Err(ReplacementError::Lags { .. }) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
-                checked => return checked.map_err(unmet),
-            }
-        }
-    }
-
-    async fn until_decided_anew(self: &Arc<Self>, node: NodeId, begun: &Replacement) -> Result<(), Problem> {
-        let run = begun.start().boot;
-        let deadline = Instant::now() + REGISTERS_TIMEOUT;
-        loop {
-            let reports = self.reports(node).await;
-            begun.check(&self.bound(), &reports).or_else(ignore_lag).map_err(unmet)?;
-            let late: Vec<NodeId> = reports
-                .iter()
-                .filter(|(_, report)| report.decided_anew != run)
-                .map(|(node, _)| *node)
-                .collect();
-            let Some(first) = late.first() else { return Ok(()) };
-            if Instant::now() >= deadline {
-                let message =
-                    format!("node {first} is still writing the registers of Paxos keyspaces to the new disk");
-                return Err(refused(message, "repeat the command: it continues from there"));
-            }
-            for other in late {
-                // The error is ignored: the next round of reports reveals a member that does not respond.
-                let _ = self.ask(other, MemberRequest::DecideAnew { run }).await;
-            }
-            sleep(LOOK_EVERY).await;
-        }
-    }
-
     /// Whether this node has a connection to the member.
     pub fn is_connected(&self, peer: NodeId) -> bool {
         let peers = self.reach.get().and_then(|reach| reach.peers.as_ref());
@@ -310,22 +225,6 @@ impl Members {
 
     fn others(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         self.bound().into_iter().filter(move |other| *other != node)
-    }
-
-    /// All other members' reports about a member. Members that do not respond are missing.
-    async fn reports(self: &Arc<Self>, about: NodeId) -> BTreeMap<NodeId, Report> {
-        let mut asked = tokio::task::JoinSet::new();
-        for other in self.others(about) {
-            let members = self.clone();
-            asked.spawn(async move { (other, members.ask(other, MemberRequest::Report { about }).await) });
-        }
-        let mut reports = BTreeMap::new();
-        while let Some(Ok((other, outcome))) = asked.join_next().await {
-            if let Ok(Outcome::Report(report)) = outcome {
-                reports.insert(other, report);
-            }
-        }
-        reports
     }
 
     async fn ask(self: &Arc<Self>, to: NodeId, ask: MemberRequest) -> Result<Outcome, String> {
@@ -386,20 +285,6 @@ impl Members {
                 let now_ms = self.disks.now_ms();
                 Ok(Outcome::Report(self.disks.read(|roster| Report::of(&status, roster, now_ms, about))))
             }
-            MemberRequest::DecideAnew { run } => {
-                reach.node.tell(Input::DecideAnew { run });
-                Ok(Outcome::Done)
-            }
-            MemberRequest::Accept { node, start } => {
-                // This comes first: the node must discard the old disk's messages before any of the new disk
-                // arrives.
-                reach.node.tell(Input::PeerReplaced(node));
-                let disks = self.disks.clone();
-                let recorded = spawn_blocking(move || disks.change(|roster, _| roster.accept(node, start)));
-                recorded.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-                tracing::warn!(%node, disk = %start.disk, "node {node} may vote with its new disk");
-                Ok(Outcome::Done)
-            }
             MemberRequest::Mark { node, mark } => {
                 let disks = self.disks.clone();
                 let recorded = spawn_blocking(move || disks.change(|roster, _| roster.on_mark(node, mark)));
@@ -410,25 +295,7 @@ impl Members {
     }
 }
 
-fn ignore_lag(unmet: ReplacementError) -> Result<(), ReplacementError> {
-    if matches!(unmet, ReplacementError::Lags { .. }) { Ok(()) } else { Err(unmet) }
-}
-
-/// Error for a condition that is not met. It suggests a retry if the condition can change by itself.
 fn unmet(unmet: ReplacementError) -> Problem {
-    let passes = matches!(
-        unmet,
-        ReplacementError::TooSoon { .. } | ReplacementError::Lags { .. } | ReplacementError::NoLeader { .. }
-    );
-    Problem {
-        code: if passes { ErrorCode::Unavailable } else { ErrorCode::Conflict },
-        ..refused(
-            unmet.to_string(),
-            "correct the condition (`quorate node list` shows the members), then repeat the command",
-        )
-    }
-}
-
-fn refused(message: impl Into<String>, next_step: &str) -> Problem {
-    Problem::not_applied(ErrorCode::Unavailable, message, next_step)
+    let next_step = "correct the condition (`quorate node list` shows the members), then repeat the command";
+    Problem::not_applied(ErrorCode::Conflict, unmet.to_string(), next_step)
 }
