@@ -56,9 +56,6 @@ pub(crate) struct Keyspace {
     pub revisions_from: u64,
     /// The term in which its Raft groups begin.
     pub first_term: u64,
-    /// The newest cluster version that the node which created the keyspace knew; 0 if a release up to 0.3.0
-    /// created or altered the keyspace.
-    pub creator_version: u32,
     /// Present if its shards replace earlier shards.
     pub lineage: Option<Lineage>,
 }

@@ -164,8 +164,6 @@ pub enum IdempotencyLimit {
     Configured,
     /// The cluster's version has a limit by count.
     ClusterVersion,
-    /// The keyspace is from an earlier release, and a disk has little space.
-    DiskSpace,
 }
 
 /// A group's replica on one node.

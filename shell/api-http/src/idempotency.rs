@@ -29,9 +29,6 @@ pub(super) fn short_window(status: &IdempotencyStatus) -> Option<String> {
     let advice = match limit {
         Some(IdempotencyLimit::Configured) => "remove limits.idempotency_keys_max from the configuration",
         Some(IdempotencyLimit::ClusterVersion) => "finalize the upgrade",
-        Some(IdempotencyLimit::DiskSpace) => {
-            "finalize the upgrade, add disk space, or lower idempotency_ttl_s"
-        }
         None => "the window grows again, unless the leader has limits.idempotency_keys_max",
     };
     (window_s < ttl_s).then(|| {

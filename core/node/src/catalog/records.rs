@@ -67,7 +67,7 @@ struct FirstMembers {
 pub(crate) struct Creation {
     /// The revision above which the keyspace's revisions begin.
     pub revisions_from: u64,
-    /// The newest cluster version that the creating node knew. Releases up to 0.3.0 neither write nor read it.
+    /// The newest cluster version that the creating node knew. A leader of release 0.7.0 reads it.
     pub version: u32,
     /// Present if the shards replace earlier shards. Written from cluster version 10 on.
     pub lineage: Option<Lineage>,

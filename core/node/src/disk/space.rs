@@ -329,11 +329,6 @@ impl Disk {
         self.space.room
     }
 
-    /// See [`Space::least_spare_bytes`].
-    pub fn least_spare_bytes(&self, counts: impl Fn(NodeId) -> bool) -> u64 {
-        self.space.least_spare_bytes(counts)
-    }
-
     /// Whether a peer has no room for its leaders' entries.
     pub fn is_peer_exhausted(&self, peer: NodeId) -> bool {
         self.space.peer_room(peer) < SpaceLevel::Following

@@ -21,11 +21,7 @@ impl Node {
     /// `None` if the keyspace has no idempotency keys, or if the store cannot be read.
     fn idempotency_of(&self, now: Now, name: &str, keyspace: &Keyspace) -> Option<IdempotencyStatus> {
         let (limits, ttl_s) = (&self.config.limits, keyspace.contract.idempotency_ttl_s);
-        let goals = || keyspace.groups().map(|group| self.directory.goal(group));
-        let holds = |node| goals().any(|goal| goal.has_node(node) && !goal.is_standby(node));
-        let spare_bytes =
-            self.disk.least_spare_bytes(|node| holds(node) && self.peers.is_in_touch(now, node));
-        let retention = retention(limits, self.cluster_version(), Some(keyspace), spare_bytes);
+        let retention = retention(limits, self.cluster_version(), Some(keyspace));
         let (keys, window_ms, limit) = match keyspace.contract.replication {
             Replication::Leaderless => return None,
             Replication::Paxos => {
@@ -37,15 +33,7 @@ impl Node {
                 let here = keyspace.groups().filter(|group| self.has_replica(*group));
                 let shards = here.map(|group| Summary::of(self.disk.store(), group).ok());
                 let shards: Vec<Summary> = shards.collect::<Option<_>>()?;
-                let limit = if limits.caps_idempotency_keys {
-                    Some(IdempotencyLimit::Configured)
-                } else if retention.automatic.is_none() {
-                    Some(IdempotencyLimit::ClusterVersion)
-                } else {
-                    // This limit moves with the free space, so a shard is rarely exactly at it.
-                    let is_near = shards.iter().any(|shard| shard.keys() > retention.keys_max / 2);
-                    is_near.then_some(IdempotencyLimit::DiskSpace)
-                };
+                let limit = limits.caps_idempotency_keys.then_some(IdempotencyLimit::Configured);
                 let window_ms = shards.iter().filter_map(|shard| shard.short_window_ms(retention)).min();
                 (Some(shards.iter().map(Summary::keys).sum()), window_ms, limit)
             }

@@ -46,9 +46,7 @@ impl Node {
                 Some(own) => {
                     (own.version, own.contract) = (info.version, info.contract);
                     own.fixed_replicas = info.fixed_replicas;
-                    // A node of release 0.3.0 drops this field when it alters the contract.
                     let creation = catalog::records::creation_of(self.disk.store(), &info.name)?;
-                    own.creator_version = creation.version;
                     if let Some((own, recorded)) = own.lineage.as_mut().zip(creation.lineage) {
                         own.is_copying = recorded.is_copying;
                     }
@@ -81,23 +79,14 @@ impl Node {
         let KeyspaceInfo { name, group, version, contract, fixed_replicas } = info;
         types::planted!(let group = crate::planted::group(&self.config, &self.directory, group));
         let revisions_from = catalog::first_revisions::revisions_from(self.disk.store(), &name)?;
-        let catalog::records::Creation { version: creator_version, lineage, .. } =
-            catalog::records::creation_of(self.disk.store(), &name)?;
+        let lineage = catalog::records::creation_of(self.disk.store(), &name)?.lineage;
         let deleted = catalog::deleted_terms::Deletion::of(self.disk.store(), &name)?;
         let first_term = match lineage {
             Some(lineage) => lineage.first_term,
             None => deleted.filter(|deleted| deleted.precedes(group)).map_or(0, |deleted| deleted.term),
         };
-        let keyspace = Keyspace {
-            group,
-            version,
-            contract,
-            fixed_replicas,
-            revisions_from,
-            first_term,
-            creator_version,
-            lineage,
-        };
+        let keyspace =
+            Keyspace { group, version, contract, fixed_replicas, revisions_from, first_term, lineage };
         self.directory.insert(name.clone(), keyspace);
         self.start_groups(now, &name)
     }

@@ -215,7 +215,6 @@ fn a_bound_task_never_reaches_a_later_keyspace_of_the_same_name() {
         revisions_from: 0,
         first_term: 0,
         lineage: None,
-        creator_version: 0,
     };
     let mut bench = Bench::new();
     bench.directory.insert("a".into(), keyspace(1));

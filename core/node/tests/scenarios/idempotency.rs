@@ -5,7 +5,7 @@ use keyspace::{
     Command, Expect, IdempotencyKey, KeyRange, Keys, Outcome, Query, QueryAnswer, Restore, Txn, TxnOp,
     TxnOutcome, TxnRefusal,
 };
-use node::{CatalogOp, IdempotencyLimit, IdempotencyStatus, Input, Op, ReplyBody, UpgradeOp};
+use node::{CatalogOp, IdempotencyLimit, IdempotencyStatus, Input, Op, ReplyBody};
 use types::{Applied, Contract, ErrorCode, Feature, Limits, NodeId, contract::Replication, versions};
 
 use super::{keyspaces::call, upgrade};
@@ -275,34 +275,6 @@ fn keys_outlast_any_number_of_writes_and_expire_without_writes_under_the_next_le
     // Clients rely on their automatic keys, whatever the contract says.
     assert!(put_at(&call(&mut cluster, leader, "brief", once("~auto:0", "k", "v"))).1);
     assert!(!put_at(&call(&mut cluster, leader, "brief", once("order-0", "k", "v"))).1);
-}
-
-#[test]
-fn only_an_old_keyspace_of_an_old_cluster_gives_up_keys_for_disk_space() {
-    let limits = Limits { idempotency_keys_max: 5, ..Limits::default() };
-    let mut cluster = Cluster::knowing(8, 3, limits);
-    cluster.elect();
-    (0..3).for_each(|node| upgrade::restart(&mut cluster, NodeId(node), Feature::LastingKeys.since() - 1));
-    let leader = cluster.elect();
-    assert!(!outlasts(&mut cluster, leader, "default", "a", 10));
-    assert_eq!(shortened_by(&cluster, leader, "default"), Some(IdempotencyLimit::ClusterVersion));
-    upgrade::change(&mut cluster, leader, UpgradeOp::Finalize).expect("all nodes run this release");
-    call(&mut cluster, leader, "new", Op::Catalog(CatalogOp::Create(Contract::default())))
-        .expect("it is new");
-    assert!(outlasts(&mut cluster, leader, "default", "b", 10));
-
-    cluster.disk_free(NodeId((leader.0 + 1) % 3), 5 * limits.disk_free_bytes_min);
-    cluster.run_ms(3_000);
-    assert_eq!(status(&cluster, leader, "default").keys, Some(5));
-    assert_eq!(shortened_by(&cluster, leader, "default"), Some(IdempotencyLimit::DiskSpace));
-    assert!(outlasts(&mut cluster, leader, "new", "c", 10));
-
-    (0..3).for_each(|node| upgrade::restart(&mut cluster, NodeId(node), versions::NEWEST));
-    let leader = cluster.elect();
-    upgrade::change(&mut cluster, leader, UpgradeOp::Finalize).expect("all nodes run this release");
-    cluster.disk_free(NodeId((leader.0 + 1) % 3), 5 * limits.disk_free_bytes_min);
-    cluster.run_ms(3_000);
-    assert!(outlasts(&mut cluster, leader, "default", "d", 10));
 }
 
 fn under(idempotency_key: &str, command: &Command) -> Op {

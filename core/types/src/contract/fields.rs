@@ -5,7 +5,6 @@ use super::{
     Ack, Collections, KeyHash, OnPartition, Placement, Read, Reconcile, Replication, Values,
     parse::{FieldType, FieldValue, UntypedValue},
 };
-use crate::versions::Feature;
 
 /// The description of one field of [`Contract`].
 #[derive(Clone, Copy, Debug)]
@@ -22,9 +21,8 @@ pub struct Field {
     pub unset: Option<&'static str>,
     /// Reason why the field of an existing keyspace cannot change; `None` if it can.
     pub fixed: Option<&'static str>,
-    /// Feature that every value but the default needs. Earlier releases reject the field's name, so the default is
-    /// never written.
-    pub needs: Option<Feature>,
+    /// Set if the default is never written. Stored contracts lack such a field, so its default cannot change.
+    pub omits_default: Option<()>,
     pub(super) get: fn(&Contract) -> FieldValue,
     pub(super) set: fn(&mut Contract, UntypedValue) -> Result<(), String>,
 }
@@ -85,7 +83,7 @@ macro_rules! contract {
                 label: $label,
                 unset: None,
                 fixed: None,
-                needs: None,
+                omits_default: None,
                 get: |contract| contract.$name.value(),
                 set: |contract, value| <$type>::parse(stringify!($name), value).map(|value| contract.$name = value),
             };
@@ -132,17 +130,17 @@ contract! {
     /// can merge.
     reconcile: Option<Reconcile> = None, "Reconcile", unset: "default";
     /// With counters and Raft: minimum below which no write lowers a counter.
-    at_least: Option<u64> = None, "Minimum of counters", unset: "none", needs: Feature::Degrade;
+    at_least: Option<u64> = None, "Minimum of counters", unset: "none", omits_default: ();
     /// Storage of Redis' large hashes, sets and sorted sets: one value each, or pages, which make changes cheap.
-    collections: Collections = Collections::Whole, "Redis collections", needs: Feature::Pages;
+    collections: Collections = Collections::Whole, "Redis collections", omits_default: ();
     /// Size of all stored data, including streams and the history, at which new data is rejected, in bytes.
-    disk_quota_bytes: Option<u64> = None, "Disk quota", unset: "none", needs: Feature::DiskQuota;
+    disk_quota_bytes: Option<u64> = None, "Disk quota", unset: "none", omits_default: ();
     /// Hash that maps keys to shards. With slots, clients send requests to each shard's leader, as in Redis Cluster.
-    hash: KeyHash = KeyHash::Xxh3, "Hash of keys", needs: Feature::Slots,
+    hash: KeyHash = KeyHash::Xxh3, "Hash of keys", omits_default: (),
         fixed: "keys would have to move between shards";
     /// Nodes that keep each Raft shard: all voters, or as many nodes as `replicas` says, balanced over the cluster.
-    placement: Placement = Placement::Voters, "Placement", needs: Feature::Placement,
+    placement: Placement = Placement::Voters, "Placement", omits_default: (),
         fixed: "replicas would have to move, which `quorate keyspace place` does";
     /// Whether a keyspace with the name redis-N is database N of the Redis API, on nodes without a list of databases.
-    redis_database: bool = false, "Redis database", needs: Feature::RedisDatabases;
+    redis_database: bool = false, "Redis database", omits_default: ();
 }

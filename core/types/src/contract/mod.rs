@@ -254,13 +254,7 @@ impl Contract {
 
     /// The first cluster version whose releases can all keep the contract.
     pub fn cluster_version(&self) -> u32 {
-        let set = FIELDS.iter().filter(|field| field.differs(self, &Contract::default()));
-        let degrade = (self.on_partition == OnPartition::Degrade).then_some(Feature::Degrade);
-        set.filter_map(|field| field.needs)
-            .chain(degrade)
-            .map(Feature::since)
-            .max()
-            .unwrap_or(versions::FIRST)
+        versions::FLOOR
     }
 
     /// Checks that a cluster of this size and version can keep the contract.

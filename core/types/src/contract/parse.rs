@@ -18,8 +18,9 @@ const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
 impl Serialize for Contract {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        for field in
-            FIELDS.iter().filter(|field| field.needs.is_none() || field.differs(self, &Contract::default()))
+        for field in FIELDS
+            .iter()
+            .filter(|field| field.omits_default.is_none() || field.differs(self, &Contract::default()))
         {
             match (field.get)(self) {
                 FieldValue::Nothing => {}

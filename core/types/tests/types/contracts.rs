@@ -26,7 +26,7 @@ fn the_console_has_the_table_of_fields() {
         export const CONTRACT_FIELDS = {\n"
             .to_owned();
     for (field, (_, default)) in FIELDS.iter().zip(Contract::default().fields()) {
-        let omitted = field.needs.and(default.as_deref());
+        let omitted = field.omits_default.and(default.as_deref());
         let members = [
             ("label", Some(field.label)),
             ("unit", field.unit()),

@@ -3,9 +3,7 @@
 
 use keyspace::{
     Command, IdempotencyKey, IdempotencyTerms,
-    remembered::{
-        AutomaticRetention, ExpiryEntry, KEY_DISK_BYTES, Retention, Summary, key_outweighs_removal,
-    },
+    remembered::{AutomaticRetention, ExpiryEntry, Retention, Summary, key_outweighs_removal},
 };
 use storage::StoreError;
 use types::{ClusterVersion, Contract, Feature, Limits, Problem, limits::AUTOMATIC_KEY_TTL_MS};
@@ -21,9 +19,6 @@ const CHECK_EVERY_MS: u64 = 1_000;
 const RECORD_EVERY_MS_MAX: u64 = 300_000;
 /// Number of such entries in a shorter time to live.
 const RECORDS_PER_TTL: u64 = 8;
-/// Spare disk space that a keyspace of an earlier release leaves for each of its keys. A key takes about as much, so
-/// the keys stop growing at about half of the space.
-const SPARE_BYTES_PER_KEY: u64 = KEY_DISK_BYTES;
 
 /// A leader's timers for its group's idempotency keys.
 #[derive(Debug, Default)]
@@ -50,39 +45,22 @@ impl IdempotencyTimers {
     }
 }
 
-/// The limits of a keyspace's shards, if the fullest disk has `spare_bytes`.
-pub(crate) fn retention(
-    limits: &Limits,
-    version: u32,
-    keyspace: Option<&Keyspace>,
-    spare_bytes: u64,
-) -> Retention {
+/// The limits of a keyspace's shards.
+pub(crate) fn retention(limits: &Limits, version: u32, keyspace: Option<&Keyspace>) -> Retention {
     let contract = keyspace.map_or_else(Contract::default, |keyspace| keyspace.contract);
-    let (keys_min, keeps_time) = (limits.idempotency_keys_max, version.has(Feature::IdempotencyTime));
-    let is_lasting = version.has(Feature::LastingKeys);
-    let keys_max = if !keeps_time || limits.caps_idempotency_keys {
-        keys_min
-    } else if is_lasting
-        || keyspace.is_some_and(|keyspace| keyspace.creator_version.has(Feature::IdempotencyTime))
-    {
-        u64::MAX
-    } else {
-        // The disks were sized for the former limit, so the keys give way before any write is refused.
-        keys_min.max(spare_bytes / SPARE_BYTES_PER_KEY / u64::from(contract.shards))
-    };
+    let keys_min = limits.idempotency_keys_max;
+    let keys_max = if limits.caps_idempotency_keys { keys_min } else { u64::MAX };
     let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
     // A client does not know the contract, and relies on the whole time of its automatic keys.
-    let outlasts_chosen = is_lasting && ttl_ms < AUTOMATIC_KEY_TTL_MS;
-    let automatic =
-        keeps_time.then_some(AutomaticRetention { ttl_ms: AUTOMATIC_KEY_TTL_MS, keys_min, outlasts_chosen });
+    let outlasts_chosen = version.has(Feature::LastingKeys) && ttl_ms < AUTOMATIC_KEY_TTL_MS;
+    let automatic = Some(AutomaticRetention { ttl_ms: AUTOMATIC_KEY_TTL_MS, keys_min, outlasts_chosen });
     Retention { ttl_ms, keys_max, automatic }
 }
 
 impl IdempotencyTimers {
     fn key_retention(context: &EngineContext<'_>, replica: &LocalReplica) -> Retention {
         let (limits, keyspace) = (&context.config.limits, context.directory.get(replica.name()));
-        let retention =
-            retention(limits, context.cluster_version, keyspace, context.least_spare_bytes(replica.id()));
+        let retention = retention(limits, context.cluster_version, keyspace);
         types::planted!(let retention = crate::raft::planted::retention(context, retention));
         retention
     }
@@ -130,7 +108,6 @@ impl IdempotencyTimers {
         if now_ms < self.check_ms
             || replica.clock_ms(context).is_none()
             || self.proposed > (term, replica.raft.applied_index())
-            || !context.cluster_version.has(Feature::IdempotencyTime)
         {
             return Ok(());
         }
