@@ -2,7 +2,7 @@
 
 use types::{
     ErrorCode, NodeId, Problem, Reason, Sharding,
-    phrases::{BEFORE_HOLDERS, ONE_SHARD_ONLY},
+    phrases::BEFORE_HOLDERS,
     shard::{NO_REVISION, has_tag},
 };
 
@@ -266,7 +266,7 @@ impl<'a> ShardFinder<'a> {
         match self.first {
             Some((first, with)) if first != shard => Err(invalid(
                 format!(
-                    "the keys {} and {} are in different shards of the keyspace, and {} {ONE_SHARD_ONLY}",
+                    "the keys {} and {} are in different shards of the keyspace, and {} can use only one shard",
                     with.escape_ascii(),
                     key.escape_ascii(),
                     self.what
@@ -304,7 +304,7 @@ fn apart_from_streams(shard: u32, sharding: Sharding) -> Problem {
 fn not_of_one(range: &KeyRange, shards: u32, what: &str) -> Problem {
     invalid(
         format!(
-            "the range from {} on has keys in all {shards} shards of the keyspace, and {what} {ONE_SHARD_ONLY}",
+            "the range from {} on has keys in all {shards} shards of the keyspace, and {what} can use only one shard",
             range.start.escape_ascii(),
         ),
         "name single keys, or use a keyspace with one shard",

@@ -1,18 +1,12 @@
-//! The parts of messages that released programs search for. They never change, and all other wording may.
+//! The parts of messages that the programs of release 0.7.0 search for. They never change, and all other wording may.
 //!
 //! New code decides by a [`Reason`](crate::Reason). It reads a phrase only where the released format has no field for
-//! the fact, or where a node of an earlier release has answered.
+//! the fact.
 
 /// In a refusal that the idempotency key has caused. Clients then omit a key that they have added themselves.
 pub const IDEMPOTENCY_KEY: &str = "idempotency key";
 /// In a refusal of something that leaderless keyspaces lack.
 pub const LEADERLESS_CANNOT: &str = "replication = leaderless cannot";
-/// The end of the refusal of keys in several shards, which the Redis API reports as `CROSSSLOT`.
-pub const ONE_SHARD_ONLY: &str = "can use only one shard";
-/// The end of the refusal of a removal that would leave a keyspace too few nodes.
-pub const NODES_WOULD_REMAIN: &str = "nodes would remain";
-/// In the error of a request that has waited for a held key.
-pub const KEY_HELD: &str = "a key was held for too long";
 /// In the error of a request that a reshard's pause has refused.
 pub const PAUSED: &str = "is paused while it gets other shards";
 /// In the error of a request that a reshard's switch has ended.
@@ -24,10 +18,6 @@ pub const BEFORE_HOLDERS: &str = "; the replicas are on nodes ";
 /// In an error of the Redis API whose command may have been applied.
 pub const OUTCOME_UNKNOWN: &str = "OUTCOME UNKNOWN";
 
-/// Before the quoted name of a query parameter that the node does not know.
-pub const UNKNOWN_PARAMETER: &str = "unknown parameter";
-/// The start of release 0.1.0's refusal of an unknown route.
-pub const FIRST_RELEASE_NO_ROUTE: &str = "there is nothing at";
 /// The whole refusal of the releases that cannot check a restore.
 pub const NO_RESTORE_CHECK: &str = "the path /v1/restore/check does not exist";
 

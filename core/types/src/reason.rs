@@ -1,6 +1,6 @@
 //! The causes that programs tell apart within one error code.
 
-use crate::{ErrorCode, phrases};
+use crate::phrases;
 
 /// The cause of a [`Problem`](crate::Problem), for code that decides by it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,44 +55,24 @@ impl Reason {
         }
     }
 
-    /// The reason of another node's error. Releases up to 0.5.0 send no `name`, and only then does the message count.
-    /// A name from a later release is [`Reason::Other`].
-    pub fn received(name: Option<&str>, code: ErrorCode, message: &str) -> Reason {
-        if let Some(name) = name {
-            return Reason::ALL.into_iter().find(|reason| reason.name() == name).unwrap_or_default();
-        }
-        let names_key = message.contains(phrases::IDEMPOTENCY_KEY);
-        match code {
-            ErrorCode::InvalidArgument if message.ends_with(phrases::ONE_SHARD_ONLY) => Reason::SeveralShards,
-            ErrorCode::InvalidArgument if message.ends_with(phrases::NODES_WOULD_REMAIN) => {
-                Reason::TooFewNodes
-            }
-            ErrorCode::InvalidArgument if message.contains(phrases::LEADERLESS_CANNOT) => {
-                if names_key {
-                    Reason::LeaderlessIdempotencyKey
-                } else {
-                    Reason::Leaderless
-                }
-            }
-            ErrorCode::InvalidArgument | ErrorCode::NoSpace if names_key => Reason::IdempotencyKey,
-            ErrorCode::DeadlineExceeded if Reason::Held.is_phrased_in(message) => Reason::Held,
-            ErrorCode::Unavailable if Reason::Reshard.is_phrased_in(message) => Reason::Reshard,
-            _ => Reason::Other,
-        }
+    /// The reason with this name. A name from a later release is [`Reason::Other`].
+    pub fn received(name: Option<&str>) -> Reason {
+        Reason::ALL.into_iter().find(|reason| Some(reason.name()) == name).unwrap_or_default()
     }
 
     /// Whether released programs recognize this reason in the message.
     pub(crate) fn is_phrased_in(self, message: &str) -> bool {
         match self {
-            Reason::Other | Reason::KeyExpired => true,
+            Reason::Other
+            | Reason::SeveralShards
+            | Reason::TooFewNodes
+            | Reason::Held
+            | Reason::KeyExpired => true,
             Reason::IdempotencyKey => message.contains(phrases::IDEMPOTENCY_KEY),
             Reason::LeaderlessIdempotencyKey => {
                 Reason::Leaderless.is_phrased_in(message) && Reason::IdempotencyKey.is_phrased_in(message)
             }
             Reason::Leaderless => message.contains(phrases::LEADERLESS_CANNOT),
-            Reason::SeveralShards => message.ends_with(phrases::ONE_SHARD_ONLY),
-            Reason::TooFewNodes => message.ends_with(phrases::NODES_WOULD_REMAIN),
-            Reason::Held => message.contains(phrases::KEY_HELD),
             Reason::Reshard => message.contains(phrases::PAUSED) || message.contains(phrases::SWITCHED),
         }
     }

@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, str::FromStr, time::Duration};
 use axum::http::{HeaderMap, HeaderName, Uri};
 
 use stream::limits::STREAM_PARTITIONS_MAX;
-use types::{
-    limits::{RANGE_ITEMS_MAX, SHARDS_MAX},
-    phrases::UNKNOWN_PARAMETER,
-};
+use types::limits::{RANGE_ITEMS_MAX, SHARDS_MAX};
 
 use super::{HttpProblem, path};
 
@@ -212,7 +209,7 @@ impl Query {
         match self.0.keys().next() {
             None => Ok(()),
             Some(name) => {
-                let message = format!("{UNKNOWN_PARAMETER} {name:?}");
+                let message = format!("unknown parameter {name:?}");
                 Err(HttpProblem::invalid(message, format!("the parameters are: {known}")))
             }
         }

@@ -3,7 +3,7 @@
 use cli_support::provisional::notices;
 use quorate::{Applied, Condition, Error, Keyspace, Receipt, WriteCall};
 use serde_json::{Value, json};
-use types::{ErrorCode, Reason};
+use types::Reason;
 
 use crate::{arguments::Write, cluster::describe_change_error};
 
@@ -30,10 +30,11 @@ pub async fn run(keyspace: Keyspace, arguments: &Write, idempotency_key: &str) -
 }
 
 fn refuses_key(error: &Error) -> bool {
-    let code = ErrorCode::from_name(error.code().name());
-    let reason = code.map(|code| Reason::received(error.reason(), code, error.detail()));
     error.applied() == Applied::NotApplied
-        && matches!(reason, Some(Reason::IdempotencyKey | Reason::LeaderlessIdempotencyKey))
+        && matches!(
+            Reason::received(error.reason()),
+            Reason::IdempotencyKey | Reason::LeaderlessIdempotencyKey
+        )
 }
 
 /// Sends the put or the deletion. `outcome` selects the revision and the receipt of its result.

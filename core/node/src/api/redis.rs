@@ -21,7 +21,7 @@ use keyspace::Placement;
 pub use redis::TimeSource;
 use redis::{Program, ProgramOutcome, ProgramResult, Script, Scripts, Wait};
 use serde::Serialize;
-use types::{ErrorCode, Problem, Reason, Sharding, phrases::ONE_SHARD_ONLY};
+use types::{ErrorCode, Problem, Reason, Sharding};
 
 /// Time limit of one [`RedisOp::Wait`], in milliseconds.
 pub const WAIT_MS: u64 = 5_000;
@@ -208,7 +208,7 @@ fn common_shard(
     let Some(other) = of_keys.find(|shard| *shard != first) else { return Ok(Placement::One(first)) };
     Err(Problem::not_applied(
         ErrorCode::InvalidArgument,
-        format!("the keys are in shards {first} and {other}, and a command {ONE_SHARD_ONLY}"),
+        format!("the keys are in shards {first} and {other}, and a command can use only one shard"),
         "give the keys a common hash tag, as in {user}:a and {user}:b, or use a keyspace with one shard",
     )
     .because(Reason::SeveralShards))

@@ -4,7 +4,7 @@
 //! which checks each against the applied rows and against the changes that it has accepted since.
 
 use keyspace::Command;
-use types::{ErrorCode, Problem, Reason, phrases::NODES_WOULD_REMAIN};
+use types::{ErrorCode, Problem, Reason};
 
 use super::{records, topology};
 use crate::directory::Directory;
@@ -55,7 +55,7 @@ impl PendingBounds {
         let (replicas, nodes) = (fixed.fold(self.replicas_max, u32::max), written.lasting_size());
         if replicas > nodes {
             let message =
-                format!("a new keyspace has {replicas} replicas, and only {nodes} {NODES_WOULD_REMAIN}");
+                format!("a new keyspace has {replicas} replicas, and only {nodes} nodes would remain");
             let next_step = "add another node first: quorate node add";
             return Some(
                 Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)

@@ -1,7 +1,7 @@
 //! The steps of the commit across shards as requests, and their errors.
 
 use keyspace::{Command, commit::Step};
-use types::{Applied, ErrorCode, GroupId, Problem, Reason, phrases::KEY_HELD};
+use types::{Applied, ErrorCode, GroupId, Problem, Reason};
 
 use crate::api::Op;
 
@@ -40,7 +40,9 @@ pub(crate) fn held(keyspace: &str, home: GroupId) -> Problem {
     let shard = home.shard_number().unwrap_or(0);
     Problem::not_applied(
         ErrorCode::DeadlineExceeded,
-        format!("{KEY_HELD} by a transaction that shard {shard} of keyspace {keyspace:?} decides"),
+        format!(
+            "a key was held for too long by a transaction that shard {shard} of keyspace {keyspace:?} decides"
+        ),
         "send it again; quorate status shows whether that shard has a majority",
     )
     .because(Reason::Held)

@@ -542,7 +542,7 @@ fn decode_problem(wire: WireProblem) -> Result<Problem, DecodeError> {
     Ok(Problem {
         code,
         applied,
-        reason: Reason::received(wire.reason.as_deref(), code, &wire.message),
+        reason: Reason::received(wire.reason.as_deref()),
         message: wire.message,
         next_step: wire.next_step,
         current_revision: wire.current_revision,

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ChangeFacts, Conditions, Impairment, ShardHealth, ShardReplicas, WriteLoss};
-use crate::{ErrorCode, GroupId, NodeId, Problem, Reason, contract::Ack, phrases::NODES_WOULD_REMAIN};
+use crate::{ErrorCode, GroupId, NodeId, Problem, Reason, contract::Ack};
 
 /// The writes of one keyspace that may have been only on lost disks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl ChangeFacts {
             return Ok(());
         };
         let message =
-            format!("keyspace {keyspace:?} has {replicas} replicas, and only {nodes} {NODES_WOULD_REMAIN}");
+            format!("keyspace {keyspace:?} has {replicas} replicas, and only {nodes} nodes would remain");
         Err(Problem::not_applied(
             ErrorCode::InvalidArgument,
             message,

@@ -15,7 +15,7 @@ use server::{
     tls::{NodeIdentity, NodePem},
 };
 use survey::plan::Cluster;
-use types::{ErrorCode, Reason};
+use types::Reason;
 
 use super::{
     client_for, current, failed_change, invitation,
@@ -139,13 +139,9 @@ async fn check_departure(
     }
     let &Replacement { lost, accept_data_loss, .. } = replacement;
     let removal = Removal { lost, accept_data_loss, below_three: true, dry_run: true };
-    let reason = |error: &quorate::Error| {
-        ErrorCode::from_name(error.code().name())
-            .map(|code| Reason::received(error.reason(), code, error.detail()))
-    };
     match client.remove_node(node, &removal).response().await {
         // A replacement keeps the number of nodes, so no keyspace lacks a replica.
-        Err(error) if reason(&error) == Some(Reason::TooFewNodes) => Ok(None),
+        Err(error) if Reason::received(error.reason()) == Reason::TooFewNodes => Ok(None),
         checked => checked.map(Some).map_err(|error| failed_change(CallError::of_change(&error))),
     }
 }
