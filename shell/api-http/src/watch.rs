@@ -64,7 +64,7 @@ const PREV: Parameter =
     Parameter::query("prev", flag, "Include the key's previous version with each change.");
 
 const OF_SHARD: Parameter = SHARD.described(
-    "Watch only this shard. With several shards, a range without a whole tag needs this parameter or `after`.",
+    "Watch only this shard. With several shards, `from_revision` needs this parameter for a range without a whole tag.",
 );
 
 const LAST_REVISION: Parameter = Parameter::header(
@@ -119,8 +119,8 @@ async fn watch(
     let session = options::of_read(&mut query, &headers)?.session;
     let after = query.bytes("after");
     query.end(PARAMETERS)?;
-    let merges = after.is_some();
-    if merges && from.is_some() {
+    let has_after = after.is_some();
+    if has_after && from.is_some() {
         return Err(params::malformed("after", "given without from_revision"));
     }
     let after = after.filter(|text| text != b"now").map(|text| positions::parse(&text)).transpose()?;
@@ -132,18 +132,19 @@ async fn watch(
     let permitted = node.permit_watch(request.clone()).await?;
     let contract = match node.contract(keyspace) {
         // This node may not have learned of a new keyspace yet.
-        None if merges => {
+        None if from.is_none() => {
             Some(node.keyspace(Scope::new(keyspace, params::time_limit(&headers)?)).await?.0.contract)
         }
         known => known,
     };
     let starts = match contract.filter(|contract| contract.replication == Replication::Raft) {
-        Some(contract) => starts(&request, contract.sharding(), after.as_ref(), merges)?,
+        Some(contract) => starts(&request, contract.sharding(), after.as_ref())?,
         None => {
             vec![(shard, after.map(|position| position.of_shard(0, 1)).transpose()?.map(following).or(from))]
         }
     };
-    let mut watching = MergedWatch::begin(node.watch_many(), &permitted, &starts, merges)?;
+    let shows_positions = has_after || starts.len() > 1;
+    let mut watching = MergedWatch::begin(node.watch_many(), &permitted, &starts, shows_positions)?;
     let only_shard = starts[0].0.filter(|_| starts.len() == 1);
     let stream = EventStream::open(&state, &node, keyspace, only_shard, stopped, duration)?;
     // Without a first event, a replica has to catch up.
@@ -156,7 +157,7 @@ async fn watch(
     let receipt = watching.receipt.clone();
     let has_own_shard =
         WatchRequest { shard: None, ..request.clone() }.shard(Sharding::xxh3(SHARDS_MAX)).is_ok();
-    let is_bound = shard.is_some() || !merges && !has_own_shard;
+    let is_bound = shard.is_some() || !shows_positions && !has_own_shard;
     let bound = is_bound.then(|| state.bound_clients().add(keyspace, BoundKind::Watch));
     let changes = stream::unfold((watching, bound), async |mut open| Some((open.0.next_frame().await, open)));
     Ok(stream.respond(first, changes, receipt.as_ref()))
@@ -165,13 +166,11 @@ async fn watch(
 /// A shard to watch, and its first revision. The node chooses those that are `None`.
 type ShardStart = (Option<u32>, Option<u64>);
 
-/// The shards of a watch in a Raft keyspace. Released clients drop events whose revisions decrease, so only a request
-/// that `merges` gets several shards.
+/// The shards of a watch in a Raft keyspace.
 fn starts(
     request: &WatchRequest,
     sharding: Sharding,
     after: Option<&Position>,
-    merges: bool,
 ) -> Result<Vec<ShardStart>, Problem> {
     let shards = sharding.shards;
     request.from.filter(|_| shards > 1).map_or(Ok(()), check_revision)?;
@@ -181,14 +180,15 @@ fn starts(
             Ok(vec![(Some(shard), after.map(following).or(request.from))])
         }
         Err(problem) if request.shard.is_some() => Err(problem),
-        Err(_) if merges => {
+        Err(_) if request.from.is_none() => {
             let after = after.map(|position| position.of_all(shards)).transpose()?;
             Ok((0..shards)
                 .map(|shard| (Some(shard), after.map(|all| following(all[shard as usize]))))
                 .collect())
         }
         Err(problem) => {
-            let next_step = "watch all shards with after=POSITION of a list, or after=now; or name the shard: shard=0 is the first";
+            let next_step =
+                "a revision belongs to one shard: send after=POSITION of a list instead, or name the shard";
             Err(Problem { next_step: next_step.into(), ..problem })
         }
     }

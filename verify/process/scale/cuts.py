@@ -83,7 +83,7 @@ def positions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         pay_around(cluster)
         before = listed(cluster)
         position = before["position"]
-        assert events(cluster, "prefix=account-&after=now")[0]["event"] == "started"
+        assert events(cluster, "prefix=account-")[0]["event"] == "started"
         pay_around(cluster)
         for level in "strong", "eventual":
             assert listed(cluster, "--at", position, "--read", level)["items"] == before["items"]
@@ -104,7 +104,7 @@ def positions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert page["position"] == listed(cluster)["position"]
         assert list(cluster.admin("GET", f"{BANK}/keys?prefix=tree/")) == ["items", "next", "receipt"]
 
-        refused(cluster, "GET watch?prefix=account-", 400, "after=")
+        refused(cluster, "GET watch?prefix=account-&from_revision=1", 400, "after=")
         refused(cluster, "GET keys?revision=1", 400, "position")
         refused(cluster, "POST compact", 400, "position", {"revision": 1})
         refused(cluster, f"GET watch?key=a&from_revision={NO_REVISION + 1}", 400, "position")
