@@ -178,8 +178,7 @@ impl Notices {
     }
 }
 
-/// Error for a stream at a node without a leader. Clients of published releases continue at another node after this
-/// error.
+/// Error for a stream at a node without a leader. Clients then continue at another node.
 fn no_leader(keyspace: &str) -> Problem {
     Problem::not_applied(
         ErrorCode::NoQuorum,

@@ -112,7 +112,6 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let digest = earlier_digest(&headers)?;
     let mut options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
-    // A request of an earlier release gets exactly the fields of that release.
     let wants_position = query.has("snapshot") || query.has("at");
     let snapshot = query.has("snapshot").then(|| query.flag("snapshot")).transpose()?;
     let at = match positions::parameter(&mut query, "at")? {

@@ -23,7 +23,7 @@ pub const NAMED_KEPT_MAX: u64 = 20;
 
 /// An API of the cluster that stores the list.
 pub trait ListStore {
-    /// Sends a request. The inner error is a lasting refusal: by an older node, for a permission, or of a full list.
+    /// Sends a request. The inner error is a lasting refusal: for a permission, or of a full list.
     async fn ask_list(&mut self, verb: &str, argument: &[u8]) -> Result<Result<Bytes, String>, Failure>;
 
     /// Reads a whole list with this verb, and returns its pages in order.
@@ -182,7 +182,7 @@ impl Copies {
         answer.unwrap_or_else(|reason| {
             tell!(
                 "warning: the cluster does not list the copied keys, so --resume will delete them only with \
-                 --delete-surplus; the list needs release 0.5.0 ({reason})"
+                 --delete-surplus ({reason})"
             );
             self.is_refused = true;
             T::default()

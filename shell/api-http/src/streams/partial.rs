@@ -1,5 +1,5 @@
 //! Responses without the partitions that stopped shards have or hold. A client that knows no field `unavailable` would take such a
-//! response for the whole stream, so the client must ask for it. Earlier releases ignore the header.
+//! response for the whole stream, so the client must ask for it.
 
 use axum::http::HeaderMap;
 use quorate_api::streams as api;

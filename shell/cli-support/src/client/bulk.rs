@@ -19,7 +19,7 @@ use super::{Call, CallError};
 pub struct BulkKeyspace {
     keyspace: Keyspace,
     /// The contract, which clones share. The first request looks it up.
-    contract: Arc<OnceCell<Option<Contract>>>,
+    contract: Arc<OnceCell<Contract>>,
 }
 
 impl BulkKeyspace {
@@ -76,16 +76,16 @@ impl BulkKeyspace {
         if receipt(&result).degraded.is_some() { Err(degraded(true)) } else { Ok(()) }
     }
 
-    /// The contract, as one node knows it; `None` if a node of an old release needs a majority to tell it.
-    pub async fn contract(&self) -> Result<Option<&Contract>, CallError> {
-        Ok(self.contract.get_or_try_init(|| look_up(&self.keyspace)).await?.as_ref())
+    /// The contract, as one node knows it.
+    pub async fn contract(&self) -> Result<&Contract, CallError> {
+        self.contract.get_or_try_init(|| look_up(&self.keyspace)).await
     }
 
     /// The contract, if it allows degrading.
     async fn degrading(&self) -> Result<Option<&Contract>, CallError> {
         let degrades =
             |contract: &&Contract| contract.on_partition.as_deref() == Some(OnPartition::Degrade.name());
-        Ok(self.contract().await?.filter(degrades))
+        Ok(Some(self.contract().await?).filter(degrades))
     }
 }
 
@@ -93,18 +93,16 @@ fn repeated<T>(call: WriteCall<T>, repeat: Repeat) -> WriteCall<T> {
     if repeat == Repeat::Keyed { call.repeatable() } else { call }
 }
 
-async fn look_up(keyspace: &Keyspace) -> Result<Option<Contract>, CallError> {
+async fn look_up(keyspace: &Keyspace) -> Result<Contract, CallError> {
     let found = match keyspace.describe().read(Read::Eventual).send().await {
         Err(error) => match error.code().map(Code::from_name) {
-            // A release that does not know this parameter cannot degrade.
-            Some(Code::InvalidArgument) => return Ok(None),
             // The node may not have learned of a new keyspace yet.
             Some(Code::KeyspaceNotFound) => keyspace.describe().send().await?,
             _ => return Err(error),
         },
         Ok(found) => found,
     };
-    Ok(Some(found.into_result().keyspace.contract))
+    Ok(found.into_result().keyspace.contract)
 }
 
 /// The error for a degraded response to a request that named no level.

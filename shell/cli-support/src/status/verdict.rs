@@ -12,8 +12,8 @@ use crate::{
     failure::{Exit, Failure},
 };
 
-/// The judgement of each endpoint. Nodes up to release 0.4.0 send none. A standby node counts only if no other node
-/// responds, since its links say nothing about the primary side.
+/// The judgement of each endpoint. A standby node counts only if no other node responds,
+/// since its links say nothing about the primary side.
 pub fn health_views(answers: &[StatusResult]) -> impl Iterator<Item = ClusterHealth> {
     let is_primary = |report: &StatusReport| !report.is_standby(report.status.node);
     let has_primary = answers.iter().flatten().any(is_primary);
@@ -52,10 +52,7 @@ impl<'a> HealthVerdict<'a> {
                 view.shown().map(|it| it.failures_tolerated).min(),
             )
         });
-        // During an upgrade, the only nodes with a view may be cut off from the older nodes, which serve.
-        let is_partial =
-            answers.iter().flatten().any(|it| it.json["health"].is_null() && it.status.leader.is_some());
-        best.filter(|_| !is_partial).unwrap_or_else(|| verdict(None))
+        best.unwrap_or_else(|| verdict(None))
     }
 
     fn shown(&self) -> impl Iterator<Item = &KeyspaceHealth> {
@@ -134,18 +131,5 @@ mod tests {
         let answers = [node(3, 0), node(0, 1)];
         let spare = |answers| HealthVerdict::of("default", answers).health.unwrap().failures_tolerated;
         assert_eq!([spare(&answers[..]), spare(&answers[..1])], [Some(1), Some(0)]);
-    }
-
-    #[test]
-    fn a_node_that_is_cut_off_does_not_overrule_older_nodes() {
-        let default = json!({
-            "name": "default", "state": "outage", "shards": 1, "stopped_shards": 1, "vital_zones": [], "problems": [],
-        });
-        let health = json!({
-            "state": "outage", "says": "", "has_users": false, "full_nodes": [], "keyspaces": [default],
-        });
-        let answers = [report(json!({ "health": health })), report(json!({ "node": 1, "leader": 2 }))];
-        assert!(HealthVerdict::of("default", &answers[..1]).check().is_err());
-        assert!(HealthVerdict::of("default", &answers).check().is_ok());
     }
 }

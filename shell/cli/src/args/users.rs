@@ -171,7 +171,7 @@ pub struct OfUser {
 #[derive(Clone, Debug, Args)]
 pub struct CreateToken {
     /// Lifetime of the token, such as 12h or 30d [default: unlimited]
-    #[arg(long, alias = "ttl", value_name = "S", value_parser = units::seconds(1..=u64::MAX / 1_000))]
+    #[arg(long, value_name = "S", value_parser = units::seconds(1..=u64::MAX / 1_000))]
     pub ttl_s: Option<u64>,
     /// Limit the token to these of its user's roles, separated by commas [default: all]
     #[arg(long = "role", value_name = "ROLE", value_delimiter = ',')]

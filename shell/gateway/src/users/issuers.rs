@@ -175,8 +175,8 @@ impl NodeHandle {
 fn not_refreshed(issuer: &str, failure: FetchFailure) -> Problem {
     let reason = format!("{failure}; its known keys stay valid");
     match failure {
-        // The code is that of release 0.6.0. After `UNAVAILABLE`, clients would avoid this healthy node, and retry
-        // until a timeout hides the cause.
+        // After `UNAVAILABLE`, clients would avoid this healthy node, and retry until a timeout
+        // hides the cause.
         FetchFailure::Issuer(_) => Problem {
             next_step: "retry once the nodes reach the issuer; `quorate issuer add --replace` takes another address, \
                         or the keys with --keys-file"

@@ -116,7 +116,7 @@ pub async fn run(args: &Export, json: bool) -> Result<(), Failure> {
 
 /// Refuses a keyspace with typed values. Their files would hold an internal encoding, which no import restores.
 async fn check_plain(keyspace: &BulkKeyspace, name: &str) -> Result<(), Failure> {
-    let values = keyspace.contract().await?.and_then(|contract| contract.values.as_deref());
+    let values = keyspace.contract().await?.values.as_deref();
     if values.is_none_or(|values| values == Values::Register.name()) {
         return Ok(());
     }

@@ -120,7 +120,7 @@ impl UndoFiles {
     ) -> Result<(), Failure> {
         result.map_err(|reason| {
             Failure::error(format!("the cluster has refused its stored values; nothing was done ({reason})"))
-                .next("log in as the user of the migration, at a node of release 0.6.0 or newer")
+                .next("log in as the user of the migration")
         })?;
         self.files.sort_by(|one, other| other.0.file_name().cmp(&one.0.file_name()));
         let (event, summary) = match action {
