@@ -26,7 +26,7 @@ use crate::{
     args::{Alter, Apply, Create, DeleteKeyspace, KeyspaceCommand, NamedKeyspace},
     client::Call,
     failure::{Exit, Failure, note},
-    output::{say, say_result, tell, with_fields},
+    output::{say, say_result, with_fields},
     placer,
 };
 
@@ -168,6 +168,9 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
         );
     }
     let client = args.connection.client()?;
+    if given["ack"] == "all" {
+        refuse_silent_replicas(&client, &args.name).await?;
+    }
     let found = change(client.keyspace(&args.name).alter(&given), args.if_version).await?;
     if json {
         say!("{}", found.json());
@@ -184,27 +187,25 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
             changes.join(", ")
         );
     }
-    if given["ack"] == "all" {
-        warn_of_silent_replicas(&client, &args.name).await;
-    }
     Ok(())
 }
 
-/// Warns if every write with `ack = all` now waits for a silent replica. Operators may choose that, so it is not refused.
-async fn warn_of_silent_replicas(client: &quorate::Client, name: &str) {
+/// Fails if every write with `ack = all` would wait for a silent replica.
+async fn refuse_silent_replicas(client: &quorate::Client, name: &str) -> Result<(), Failure> {
     // A user may have the right to alter but not to see the replicas.
-    let Ok(listed) = client.nodes().with_shards().read(Read::Eventual).await else { return };
+    let Ok(listed) = client.nodes().with_shards().read(Read::Eventual).await else { return Ok(()) };
     let shards = Vec::from_iter(listed.shards.iter().filter(|shard| shard.keyspace == name));
     let silent = listed.nodes.iter().filter(|node| !node.reachable).map(|node| node.node);
     let silent =
         Vec::from_iter(silent.filter(|node| shards.iter().any(|shard| shard.current.contains(node))));
-    if !silent.is_empty() {
-        tell!(
-            "warning: with ack = all, the writes of keyspace {name} wait for the silent {}",
-            words::nodes(&silent)
-        );
-        tell!("  next: repair the nodes, which `quorate status` shows, or use --ack quorum");
+    if silent.is_empty() {
+        return Ok(());
     }
+    let message = format!(
+        "with ack = all, the writes of keyspace {name} would wait for the silent {}; nothing was changed",
+        words::nodes(&silent)
+    );
+    Err(Failure::error(message).next("first repair or remove the nodes, which `quorate status` shows"))
 }
 
 async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
