@@ -102,7 +102,7 @@ async fn serve(args: Server) -> Result<(), Failure> {
         Err(ServerError::Rejected(reason @ Mismatch::Removed { .. })) => {
             Err(Failure::new(Exit::Removed, reason.to_string()))
         }
-        Err(error) if args.detailed_exit_codes && error.is_permanent() => {
+        Err(error) if error.is_permanent() => {
             return Err(Failure::new(Exit::Permanent, error.to_string()));
         }
         Err(error) => return Err(Failure::error(error.to_string())),
@@ -150,7 +150,7 @@ async fn check(config: &ServerConfig, json: bool) -> Result<(), Failure> {
 /// Reads the configuration file and overrides it with the flags.
 fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
     let failure = |error: server::config::ConfigError| {
-        let may_pass = args.detailed_exit_codes && !error.is_permanent();
+        let may_pass = !args.check && !error.is_permanent();
         Failure::new(if may_pass { Exit::Error } else { Exit::Usage }, error.to_string())
     };
     let token = args.join_token.as_deref();

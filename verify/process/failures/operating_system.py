@@ -132,10 +132,9 @@ def unit(options: Namespace, folder: str, _: Random) -> str:
     assert verified.returncode == 0 and b"quorate.service" not in verified.stderr, verified
     assert "\nStartLimitIntervalSec=0\n" in text and "\nRestart=on-failure\n" in text
     final = ["0", *" ".join(re.findall(r"(?m)^RestartPreventExitStatus=(.*)", text)).split()]
-    variables = dict(re.findall(r"(?m)^Environment=(\w+)=(.*)", text))
     Path(folder, "tokens").write_text("secret")
     settings = f'http_tokens_file = "{folder}/tokens"\n{SMALL}'
-    cluster = Cluster(options.binary, folder, nodes=2, apis=(), settings=settings, environment=lambda _: variables)
+    cluster = Cluster(options.binary, folder, nodes=2, apis=(), settings=settings)
 
     def is_restarted() -> bool:
         return str(cluster.start(0).wait_exit(0)) not in final
@@ -154,9 +153,8 @@ def unit(options: Namespace, folder: str, _: Random) -> str:
             assert not is_restarted(), f"{path} is damaged"
             path.write_bytes(saved)
         (cluster.data_dir() / "STARTS").unlink()
-        variables.clear()
-        assert cluster.start(0).wait_exit(0) == 1, "other supervisors get the general code"
-    return "the unit restarts after four temporary failures, and stops after three permanent failures"
+        assert not is_restarted(), "the record of the starts is missing"
+    return "the unit restarts after four temporary failures, and stops after four permanent failures"
 
 
 if __name__ == "__main__":

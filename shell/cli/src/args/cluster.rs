@@ -218,8 +218,8 @@ pub struct Server {
     /// Filter for the log, such as `info` or `server=debug,warn`
     #[arg(long, value_name = "FILTER", env = "QUORATE_LOG", default_value = "info")]
     pub log: String,
-    /// For service managers: exit with 1 only if a later start may succeed, and else with 2, 65 or 78
-    #[arg(long, env = "QUORATE_DETAILED_EXIT_CODES", value_parser = clap::builder::FalseyValueParser::new())]
+    /// Accepted without an effect: the exit code always says whether a restart can help
+    #[arg(long, hide = true)]
     pub detailed_exit_codes: bool,
     /// Hold a pending upgrade to this release, so that a rollback works until `quorate upgrade finalize`
     #[arg(long, env = "QUORATE_HOLD_UPGRADE", value_parser = clap::builder::FalseyValueParser::new())]
