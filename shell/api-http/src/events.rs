@@ -100,10 +100,7 @@ impl EventStream {
                 },
             )
         });
-        let mut last_id = String::new();
-        let texts = stream::iter(first)
-            .chain(texts)
-            .map(move |text| Ok::<_, Infallible>(with_position(text, &mut last_id)));
+        let texts = stream::iter(first).chain(texts).map(Ok::<_, Infallible>);
         let mut response = Body::from_stream(texts).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
@@ -116,18 +113,6 @@ impl EventStream {
         }
         response
     }
-}
-
-/// Repeats the stream's last ID line in a notice. The Python client of release 0.1 treats a missing ID as revision 0.
-fn with_position(mut text: String, last_id: &mut String) -> String {
-    if let Some(id) = text.lines().rfind(|line| line.starts_with("id: ")) {
-        *last_id = format!("{id}\n");
-    } else if !text.starts_with("event: error")
-        && let Some(end) = text.find("\ndata: ")
-    {
-        text.insert_str(end + 1, last_id);
-    }
-    text
 }
 
 fn error_frame(problem: Problem) -> String {

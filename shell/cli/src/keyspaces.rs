@@ -430,7 +430,7 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let listed = match file.keyspaces.values().any(Contract::is_placed) {
         true => Some(client.nodes().send().await?),
-        // Release 0.1.0 lists no nodes.
+        // The caller may lack the permission to list the nodes.
         false if args.dry_run => client.nodes().send().await.ok(),
         false => None,
     };

@@ -36,7 +36,7 @@ pub struct JoinToken {
     /// The APIs of the members at the time of the invitation.
     #[serde(default)]
     pub setup: ClusterSetup,
-    /// The end of the invitation, in milliseconds since the Unix epoch; 0 in a token of release 0.3.0.
+    /// The end of the invitation, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub ends_ms: u64,
     /// The certificates of the cluster's authorities, as PEM.

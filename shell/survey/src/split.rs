@@ -1,6 +1,5 @@
 //! Decides whether the nodes with one cluster ID are two sides that accept writes independently.
 //!
-//! The decision uses only fields that release 0.6.0 sends too, since the old side of a recovery may run that release.
 //! A partition is no split: its sides keep one list of members, and at most one side has a majority of each group.
 
 use std::collections::BTreeSet;

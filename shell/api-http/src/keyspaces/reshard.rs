@@ -37,11 +37,8 @@ const RESTORE: Parameter = Parameter::query(
     flag,
     "Whether the new shards get a backup. The body is then their whole contract, and otherwise only `shards` and `hash`.",
 );
-const LIVE: Parameter = Parameter::query(
-    "live",
-    flag,
-    "Whether the nodes copy the data in passes, while the keyspace serves. It needs cluster version 12.",
-);
+const LIVE: Parameter =
+    Parameter::query("live", flag, "Whether the nodes copy the data in passes, while the keyspace serves.");
 const WITHOUT_STANDBY: Parameter = Parameter::query(
     "without_standby",
     flag,

@@ -85,7 +85,7 @@ pub(super) fn nodes(state: &RequestState, answer: &TopologyAnswer) -> Result<Nod
             kafka: addresses.kafka,
             membership: match record.map(|record| record.state) {
                 None => Membership::Invited,
-                // Programs of release 0.3.0 know no further membership.
+                // `data_nodes` tells a data node from a learner.
                 Some(NodeState::Learner | NodeState::Data) => Membership::Learner,
                 Some(NodeState::Active) => Membership::Voter,
                 Some(NodeState::Leaving) => Membership::Leaving,

@@ -50,7 +50,7 @@ pub struct ApiSetup {
     pub redis: Option<RedisSetup>,
     /// The Kafka API, if it is on.
     pub kafka: Option<KafkaSetup>,
-    /// The settings that all nodes should share, as far as they differ from the defaults. Release 0.3.0 sends none.
+    /// The settings that all nodes should share, as far as they differ from the defaults.
     #[serde(default)]
     pub settings: BTreeSet<String>,
 }
