@@ -78,7 +78,7 @@ func (r *request) sendWithKey(ctx context.Context, result any) (reply, error) {
 	if !hasCode(err, ErrInvalidArgument, ErrNoSpace) {
 		return got, err
 	}
-	switch reason := asError(err).reason(); {
+	switch reason := asError(err).Reason; {
 	case reason == "leaderless_idempotency_key":
 		// Such a keyspace has also refused the attempts whose responses were lost.
 		r.client.leaderlessUntil.Store(r.keyspace, time.Now().Add(leaderlessFor))

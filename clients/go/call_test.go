@@ -21,7 +21,7 @@ const strongReceipt = `{"delivered":"linearizable"}`
 
 var (
 	background = context.Background()
-	tooLarge   = refuse(ErrInvalidArgument, `,"detail":"too large for an idempotency key"`)
+	tooLarge   = refuseFor("idempotency_key", ErrInvalidArgument)
 )
 
 func respond(status int, receipt, body string) http.HandlerFunc {
@@ -36,6 +36,13 @@ func ok(body string) http.HandlerFunc { return respond(200, strongReceipt, body)
 
 func refuse(code Code, fields string) http.HandlerFunc {
 	return respond(503, "", fmt.Sprintf(`{"code":"%s","applied":"not_applied"%s}`, code, fields))
+}
+
+func refuseFor(reason string, code Code) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Quorate-Reason", reason)
+		refuse(code, "")(w, r)
+	}
 }
 
 func lose(http.ResponseWriter, *http.Request)     { panic(http.ErrAbortHandler) }
@@ -140,7 +147,6 @@ func TestReasonDecidesOnAutomaticKey(t *testing.T) {
 		{"idempotency_key", "another sentence", []bool{true, false, true}},
 		{"leaderless_idempotency_key", "another sentence", []bool{true, false, false}},
 		{"other", sentence, []bool{true, true}},
-		{"", sentence, []bool{true, false, false}},
 	} {
 		k, requests := scripted(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Quorate-Reason", c.reason)
@@ -169,7 +175,7 @@ func TestKeysAndFencesAreNeverDropped(t *testing.T) {
 }
 
 func TestRequestedWaitNeedsNoBudget(t *testing.T) {
-	paused := refuse(ErrUnavailable, `,"detail":"a is paused while it gets other shards"`)
+	paused := refuseFor("reshard", ErrUnavailable)
 	k, requests := scripted(t, paused, refuse(ErrOverloaded, `,"retry_after_ms":1`), refuse(ErrNoQuorum, `,"retry_after_ms":1`))
 	k.client.budget = retryBudget{}
 	_, err := k.Get(background, "a")

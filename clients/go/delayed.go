@@ -136,7 +136,7 @@ func (s Stream) Delayed(ctx context.Context, options PagingOptions) iter.Seq2[De
 	return paged(ctx, s, "delayed", options, wireDelayed.decode)
 }
 
-// CountDelayed returns the counts of the stream's description. They are nil below cluster version 12, and while a shard
+// CountDelayed returns the counts of the stream's description. They are nil while a shard
 // of the stream is stopped.
 func (s Stream) CountDelayed(ctx context.Context, level ...Level) (*DelayedCounts, error) {
 	type wireCounts struct {

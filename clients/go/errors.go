@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -90,7 +89,7 @@ type Error struct {
 	// IdempotencyKey is an option with which a repeated call is applied only once. It is empty if the call had none.
 	IdempotencyKey IdempotencyKey `json:"idempotency_key"`
 	Attempts       int            `json:"attempts"`
-	// Reason is the cause within the code, such as "several_shards". Nodes before 0.6.0 send none.
+	// Reason is the cause within the code, such as "several_shards".
 	Reason string `json:"reason,omitempty"`
 	cause  error
 	// retryAfter is the header Retry-After.
@@ -199,18 +198,4 @@ func decodeProblem(response *http.Response, body []byte) *Error {
 	return e
 }
 
-// reason also knows the sentences of nodes before 0.6.0, which send no reason.
-func (e *Error) reason() string {
-	says := func(phrase string) bool { return e.Reason == "" && strings.Contains(e.Detail, phrase) }
-	switch {
-	case says("is paused while it gets other shards") || says("got other shards while the request waited"):
-		return "reshard"
-	case says("idempotency key") && says("replication = leaderless"):
-		return "leaderless_idempotency_key"
-	case says("idempotency key"):
-		return "idempotency_key"
-	}
-	return e.Reason
-}
-
-func (e *Error) isReshard() bool { return e.Code == ErrUnavailable && e.reason() == "reshard" }
+func (e *Error) isReshard() bool { return e.Code == ErrUnavailable && e.Reason == "reshard" }

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -46,8 +45,6 @@ const (
 
 type node struct {
 	endpoint string
-	// wholeSessionUntil is the Unix time until which the node needs the session in one header.
-	wholeSessionUntil atomic.Int64
 
 	// The mutex of nodes guards the other fields. id is the number in the node's last Quorate-Leaders.
 	id       string

@@ -184,7 +184,7 @@ func (r *request) open(ctx context.Context, node *node) (*http.Response, *Error)
 		outgoing.Header.Set("Authorization", r.login.authorization)
 	}
 	sent := r.client.session.Token()
-	isSplit := writeSession(outgoing.Header, sent, time.Now().Unix() >= node.wholeSessionUntil.Load())
+	writeSession(outgoing.Header, sent)
 	response, err := r.client.transport.RoundTrip(outgoing)
 	if err != nil {
 		failure := r.connectionError(ctx, node, err)
@@ -192,12 +192,6 @@ func (r *request) open(ctx context.Context, node *node) (*http.Response, *Error)
 			failure.Applied = NotApplied
 		}
 		return nil, failure
-	}
-	if isSplit && response.StatusCode == http.StatusBadRequest && response.Header.Get("Quorate-Reason") == "" {
-		// A node before 0.6.0 has refused the pieces.
-		response.Body.Close()
-		node.wholeSessionUntil.Store(time.Now().Add(wholeSessionFor).Unix())
-		return r.open(ctx, node)
 	}
 	if err := readSession(response, sent); err != nil {
 		response.Body.Close()

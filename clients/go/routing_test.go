@@ -84,8 +84,8 @@ func TestStandbyNodesAreUsedOnlyIfNamedOrNear(t *testing.T) {
 	}
 }
 
-func TestLongSessionIsSplitUnlessTheNodeIsOld(t *testing.T) {
-	k, requests := scripted(t, respond(400, "", ""), func(w http.ResponseWriter, r *http.Request) {
+func TestLongSessionIsSplit(t *testing.T) {
+	k, requests := scripted(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(changesHeader, "body")
 		ok(":1:0,2:5;7=;8=1:2@9.00000\n"+`{"succeeded":true}`)(w, r)
 	})
@@ -99,7 +99,7 @@ func TestLongSessionIsSplitUnlessTheNodeIsOld(t *testing.T) {
 		t.Fatal(got)
 	}
 	pieces := convert([]string{"", "-2", "-3"}, func(s string) string { return requests()[0].Header.Get(sessionHeader + s) })
-	if pieces[2] == "" || strings.ReplaceAll(strings.Join(pieces, " "), "+ ", "") != sent || requests()[1].Header.Get(sessionHeader) != sent {
+	if pieces[2] == "" || strings.ReplaceAll(strings.Join(pieces, " "), "+ ", "") != sent {
 		t.Fatal(pieces)
 	}
 }

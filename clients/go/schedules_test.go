@@ -13,20 +13,6 @@ const (
 	rare     = "30 6 29 feb *"
 )
 
-// Programs of earlier releases may have unkeyed literals, which these conversions stand for.
-var (
-	_ = quorate.RecordPosition(struct {
-		Partition int
-		Offset    int64
-	}{})
-	_ = quorate.NewRecord(struct {
-		Key, Value           []byte
-		Partition            *int
-		Headers              []quorate.Header
-		Timestamp, DeliverAt time.Time
-	}{})
-)
-
 func withStream(t *testing.T) (*quorate.Keyspace, quorate.Stream) {
 	k := sharded(t)
 	must(k.Stream("s").Create(ctx, nil))

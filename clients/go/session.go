@@ -14,7 +14,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 )
 
 const (
@@ -23,7 +22,6 @@ const (
 	// Proxies commonly accept 8 KiB in one header, so a longer session is sent in pieces.
 	sessionBytesMax = 7000
 	pieceBytes      = 3900
-	wholeSessionFor = time.Minute
 )
 
 var errMalformedSession = errors.New("the session token is malformed")
@@ -75,9 +73,9 @@ func (s *Session) follow(sent, received string) error {
 }
 
 // writeSession sets a request's headers, and returns whether the token is in pieces.
-func writeSession(header http.Header, token string, maySplit bool) bool {
+func writeSession(header http.Header, token string) {
 	header.Set(changesHeader, "true")
-	name, isSplit := sessionHeader, maySplit && len(token) > sessionBytesMax
+	name, isSplit := sessionHeader, len(token) > sessionBytesMax
 	for number := 2; isSplit && len(token) > pieceBytes; number++ {
 		header.Set(name, token[:pieceBytes]+"+")
 		name, token = fmt.Sprintf("%s-%d", sessionHeader, number), token[pieceBytes:]
@@ -85,7 +83,6 @@ func writeSession(header http.Header, token string, maySplit bool) bool {
 	if token != "" {
 		header.Set(name, token)
 	}
-	return isSplit
 }
 
 // readSession restores the whole token in a response that has only its changes: in a header, or before the body.

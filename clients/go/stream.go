@@ -83,7 +83,7 @@ type Appended struct {
 // AppendedWithIDs also has the ID of each delayed record.
 type AppendedWithIDs struct {
 	Appended
-	// DelayedIDs has the place of each record. An ID is empty without a delay, and below cluster version 12.
+	// DelayedIDs has the place of each record. An ID is empty without a delay.
 	DelayedIDs []string
 }
 

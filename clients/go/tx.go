@@ -352,10 +352,6 @@ func (tx *Tx) loadRange(span Range, limit int, isDescending bool) (Range, error)
 		span.End = items[limit-1].Key + "\x00"
 	}
 	tx.ranges = append(tx.ranges, span)
-	if digest == "" {
-		tx.guardEach(span, items)
-		return span, nil
-	}
 	tx.guard(Compare{withKeys(span, object{"target": "digest", "result": Equal, "value": digest})})
 	for _, item := range items {
 		if _, ok := tx.reads[item.Key]; !ok {
@@ -372,29 +368,12 @@ func (tx *Tx) fetch(span Range, count int, isDescending bool) (items []Item, dig
 		o.Limit = min(pageKeys, count-len(items))
 		page, digest, err = tx.keyspace.list(tx.ctx, o, digest)
 		items, o.Cursor, err = append(items, page.Items...), page.Next, cmp.Or(err, tx.accept(page.Receipt))
-		if err == nil && digest == "" && len(items) > guardsMax {
-			err = tooManyGuards()
+		if err == nil && digest == "" {
+			err = unguardable("has no digest")
 		}
 		if err != nil || page.Next == "" || len(items) >= count {
 			return items, digest, err
 		}
-	}
-}
-
-// guardEach guards each key, and each gap between keys, in a cluster that has no digests.
-func (tx *Tx) guardEach(rest Range, items []Item) {
-	for _, item := range items {
-		if item.ModRevision == 0 {
-			tx.fail(unguardable("has no revision"))
-		}
-		if item.Key != rest.Start {
-			tx.guard(Absent(Range{rest.Start, item.Key}))
-		}
-		tx.record(item)
-		rest.Start = item.Key + "\x00"
-	}
-	if rest.Start != rest.End {
-		tx.guard(Absent(rest))
 	}
 }
 
@@ -459,7 +438,7 @@ func checkedSum(a, b int64) (int64, error) {
 
 func tooManyGuards() error {
 	return invalid(fmt.Sprintf("the reads need more than %d compares", guardsMax),
-		"read fewer keys, or list them: from cluster version 11 on, a list needs only one compare")
+		"read fewer keys, or list them: a list needs only one compare")
 }
 
 func unguardable(reason string) error {

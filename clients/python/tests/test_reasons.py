@@ -15,11 +15,9 @@ from quorate import Client, InvalidArgumentError
         ("idempotency_key", "another sentence", [True, False, True, False]),
         ("leaderless_idempotency_key", "another sentence", [True, False, False]),
         ("other", "replication = leaderless cannot support idempotency keys", [True, True]),
-        (None, "too large for an idempotency key", [True, False, True, False]),
-        (None, "replication = leaderless cannot support idempotency keys", [True, False, False]),
     ],
 )
-def test_the_reason_decides(reason: str | None, detail: str, expected: list[bool]) -> None:
+def test_the_reason_decides(reason: str, detail: str, expected: list[bool]) -> None:
     had_key: list[bool] = []
 
     class RefusesKeys(Handler):
@@ -30,8 +28,7 @@ def test_the_reason_decides(reason: str | None, detail: str, expected: list[bool
                 return
             self.rfile.read(int(self.headers["content-length"]))
             self.send_response_only(400)
-            if reason:
-                self.send_header("quorate-reason", reason)
+            self.send_header("quorate-reason", reason)
             self.end_headers()
             problem = {"code": "INVALID_ARGUMENT", "applied": "not_applied", "retry_safe": True, "status": 400}
             self.wfile.write(json.dumps({**problem, "detail": detail, "next_step": ""}).encode())

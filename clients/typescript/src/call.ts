@@ -86,7 +86,7 @@ export class Call<T> {
       return await this.#repeat(scope, deadline);
     } catch (error) {
       if (!hasCode(error, 'INVALID_ARGUMENT', 'NO_SPACE')) throw error;
-      const reason = reasonOf(error.problem);
+      const { reason } = error.problem;
       if (reason === 'leaderless_idempotency_key') {
         // Such a keyspace has also refused the attempts whose responses were lost.
         this.transport.leaderlessUntil.set(this.origin.keyspace, performance.now() + LEADERLESS_MS);
@@ -174,7 +174,7 @@ export class Call<T> {
     this.#attempts++;
     this.#retryAfterMs = undefined;
     try {
-      const incoming = await exchange(node, outgoing, access, this.transport.session, scope);
+      const incoming = await exchange(outgoing, access, this.transport.session, scope);
       const hasReceipt = this.origin.keyspace !== '' && !this.request.lacksReceipt;
       result = decodeReply(incoming, await readAll(incoming), sentAt, hasReceipt);
       this.#learn(node, incoming);
@@ -221,7 +221,7 @@ export class Call<T> {
       this.#applied = problem.applied;
     } else if (this.#applied === 'not_applied') {
       // A refusal of the request's own form would also have met an earlier copy.
-      const coversCopies = problem.code === 'INVALID_ARGUMENT' || reasonOf(problem) === 'idempotency_key';
+      const coversCopies = problem.code === 'INVALID_ARGUMENT' || problem.reason === 'idempotency_key';
       this.#applied = mayBeRepeated && !coversCopies ? 'unknown' : problem.applied;
     }
   }
@@ -253,15 +253,7 @@ export function isEndOfWait(error: unknown): boolean {
 }
 
 function isReshard(problem: Problem): boolean {
-  return problem.code === 'UNAVAILABLE' && reasonOf(problem) === 'reshard';
-}
-
-/** A node before 0.6.0 states its reason only in a sentence. */
-function reasonOf({ reason, detail = '' }: Problem): string {
-  if (reason) return reason;
-  if (/is paused while it gets other shards|got other shards while the request waited/.test(detail)) return 'reshard';
-  if (!detail.includes('idempotency key')) return 'other';
-  return detail.includes('replication = leaderless') ? 'leaderless_idempotency_key' : 'idempotency_key';
+  return problem.code === 'UNAVAILABLE' && problem.reason === 'reshard';
 }
 
 function decodeReply<T>(

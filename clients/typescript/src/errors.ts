@@ -38,7 +38,7 @@ export interface Problem {
   applied: Applied;
   detail: string;
   nextStep: string;
-  /** The cause within the code, such as `several_shards`. Nodes before 0.6.0 send none. */
+  /** The cause within the code, such as `several_shards`. */
   reason?: string;
   /** The HTTP status, if a node responded. */
   status?: number;

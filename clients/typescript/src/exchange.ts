@@ -1,9 +1,8 @@
 // One request at one node, with the present login and the session.
 
-import { type Connector, type Incoming, type Outgoing, readAll } from './connector.js';
+import type { Connector, Incoming, Outgoing } from './connector.js';
 import { toBinary } from './encoding.js';
 import { hasCode } from './errors.js';
-import type { Node } from './nodes.js';
 import type { Scope } from './scope.js';
 import { type Session, withChanges } from './session.js';
 
@@ -11,7 +10,6 @@ const RENEW_EVERY_MS = 1000;
 /** Proxies commonly accept 8 KiB in one header, so a longer session is sent in pieces. */
 const SESSION_BYTES_MAX = 7000;
 const PIECE_BYTES = 3900;
-const WHOLE_SESSION_MS = 60_000;
 
 /** A login, and a connector with the certificates. */
 export interface Access {
@@ -53,7 +51,6 @@ export class Credentials {
 
 /** Returns a response whose headers have arrived, and the whole token if the node has sent only its changes. */
 export async function exchange(
-  node: Node,
   outgoing: Outgoing,
   access: Access,
   session: Session,
@@ -62,17 +59,9 @@ export async function exchange(
   const [{ headers }, sent] = [outgoing, session.token];
   if (access.authorization) headers.authorization = access.authorization;
   headers['quorate-session-changes'] = 'true';
-  const isSplit = sent.length > SESSION_BYTES_MAX && performance.now() >= node.wholeSessionUntil;
-  if (isSplit) outgoing.headers = { ...headers, ...pieces(sent) };
+  if (sent.length > SESSION_BYTES_MAX) outgoing.headers = { ...headers, ...pieces(sent) };
   else if (sent) headers['quorate-session'] = sent;
   let incoming = await access.connector(outgoing, scope);
-  if (isSplit && incoming.status === 400 && !incoming.headers.get('quorate-reason')) {
-    // A node before 0.6.0 has refused the pieces.
-    await readAll(incoming);
-    node.wholeSessionUntil = performance.now() + WHOLE_SESSION_MS;
-    outgoing.headers = headers;
-    return exchange(node, outgoing, access, session, scope);
-  }
   let changes = incoming.headers.get('quorate-session-changes');
   if (changes === null) {
     session.follow(sent, incoming.headers.get('quorate-session') ?? '');

@@ -115,7 +115,7 @@ export class Feed {
     try {
       const target = `${this.channel.path}/watch${queryString(this.keys, { after: this.position })}`;
       const outgoing = { endpoint, target, method: 'GET', headers: {} };
-      const response = await exchange(node, outgoing, access, this.channel.transport.session, connection);
+      const response = await exchange(outgoing, access, this.channel.transport.session, connection);
       opening.end();
       if (response.status !== 200) throw decodeProblem(response, toText(await readAll(response)));
       node.isSilent = false;

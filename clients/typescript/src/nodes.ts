@@ -19,8 +19,6 @@ export class Node {
   isSilent = false;
   probeAt = 0;
   exploreAt = 0;
-  /** Until this time, the node counts as one that needs the session in one header. */
-  wholeSessionUntil = 0;
   /** An endpoint that the cluster has never listed may be a load balancer, and stays in use. */
   wasListed = false;
 

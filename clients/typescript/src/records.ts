@@ -46,7 +46,7 @@ export interface RecordPosition {
   partition: number;
   /** A delayed record gets its offset only when it is due. */
   offset: bigint | undefined;
-  /** The ID by which a delayed record is moved or cancelled. It needs cluster version 12. */
+  /** The ID by which a delayed record is moved or cancelled. */
   delayedId?: string;
 }
 

@@ -265,13 +265,9 @@ export class Run implements Transaction {
     const { items, digest } = await this.#fetch(whole, count, descending);
     const last = items[count - 1]?.[0];
     const span = last === undefined ? whole : { ...whole, ...(descending ? { start: last } : { end: `${last}\0` }) };
-    if (digest) {
-      const range = { key_base64: btoa(span.start), range_end_base64: btoa(span.end) };
-      this.#guard({ compare: { ...range, target: 'digest', result: 'equal', value: digest } });
-      for (const [name, item] of items) if (!this.#reads.has(name)) this.#reads.set(name, item);
-    } else {
-      this.#guardEach(span, descending ? items.reverse() : items);
-    }
+    const range = { key_base64: btoa(span.start), range_end_base64: btoa(span.end) };
+    this.#guard({ compare: { ...range, target: 'digest', result: 'equal', value: digest } });
+    for (const [name, item] of items) if (!this.#reads.has(name)) this.#reads.set(name, item);
     this.#spans.push(span);
     return span;
   }
@@ -279,12 +275,12 @@ export class Run implements Transaction {
   async #fetch({ start, end }: Span, count: number, descending: boolean) {
     const range = { start: fromBinary(start), end: end ? fromBinary(end) : undefined };
     const items: [string, Item][] = [];
-    let digest: string | undefined = '0';
+    let digest = '0';
     let cursor: string | undefined;
     do {
       const limit = Math.min(PAGE_KEYS, count - items.length);
       const query = { ...range, descending: descending || undefined, limit, cursor, values: true };
-      type Wire = { items: WireItem[]; next: string | null; digest?: string };
+      type Wire = { items: WireItem[]; next: string | null; digest: string };
       const page: { json: Wire; receipt: Receipt } = await this.channel.send<Wire>(
         { method: 'GET', path: '/keys', kind: 'read', query, headers: { 'quorate-digest': digest } },
         this.options,
@@ -292,22 +288,8 @@ export class Run implements Transaction {
       this.#accept(page.receipt);
       for (const item of page.json.items) items.push([atob(item.key_base64), decodeItem(item)]);
       [digest, cursor] = [page.json.digest, page.json.next ?? undefined];
-      if (!digest && items.length > GUARDS_MAX) throw tooManyGuards();
     } while (cursor !== undefined && items.length < count);
     return { items, digest };
-  }
-
-  /** Guards each key, and each gap between keys, in a cluster that has no digests. */
-  #guardEach({ start, end }: Span, items: [string, Item][]): void {
-    const guardGap = (end: string) => {
-      if (start !== end) this.#guard(txn.absent({ start: fromBinary(start), end: fromBinary(end) }));
-    };
-    for (const [name, item] of items) {
-      guardGap(name);
-      this.#record(name, item);
-      start = `${name}\0`;
-    }
-    guardGap(end);
   }
 
   /** The function sees only the first read of a key. A different later read makes the commit fail. */
@@ -372,7 +354,7 @@ function sum(value: Uint8Array | undefined, by: bigint): Uint8Array {
 }
 
 function tooManyGuards(): QuorateError {
-  const nextStep = 'read fewer keys, or list them: from cluster version 11 on, a list needs only one compare';
+  const nextStep = 'read fewer keys, or list them: a list needs only one compare';
   return invalid(`the reads need more than ${GUARDS_MAX} compares`, nextStep);
 }
 

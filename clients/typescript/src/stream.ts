@@ -62,7 +62,7 @@ export interface RecordPage {
 export interface StreamInfo {
   contract: Contract;
   partitions: { partition: number; start: bigint; highWatermark: bigint }[];
-  /** The counts need cluster version 12, and all shards of the stream. */
+  /** The counts need all shards of the stream. */
   delayed?: DelayedCounts;
   receipt: Receipt;
 }

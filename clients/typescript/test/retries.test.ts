@@ -5,9 +5,9 @@ import { once } from 'node:events';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';
 import { Client, type Fetch, QuorateError } from 'quorate';
-import { fail, hang, lose, ok, receipt, refuse, type Step, scripted } from './scripted.js';
+import { fail, hang, lose, ok, receipt, refuse, refuseFor, type Step, scripted } from './scripted.js';
 
-const tooLarge = refuse('INVALID_ARGUMENT', { detail: 'too large for an idempotency key' });
+const tooLarge = refuseFor('idempotency_key', 'INVALID_ARGUMENT');
 
 test('a retry keeps its key and moves to another node, where later calls stay', async () => {
   const { keyspace, sent } = scripted(lose, ok());
@@ -41,10 +41,9 @@ for (const [reason, detail, hadKey] of [
   ['idempotency_key', 'another sentence', [true, false, true]],
   ['leaderless_idempotency_key', 'another sentence', [true, false, false]],
   ['other', sentence, [true, true]],
-  [undefined, sentence, [true, false, false]],
 ] as const) {
   test(`the reason ${reason} decides on the automatic key`, async () => {
-    const head = { status: 400, headers: new Headers(reason && { 'quorate-reason': reason }) };
+    const head = { status: 400, headers: { 'quorate-reason': reason } };
     const refusal = () => Response.json({ code: 'INVALID_ARGUMENT', applied: 'not_applied', detail }, head);
     const { keyspace, sent } = scripted(refusal, ok());
     const first = keyspace.put('a', '1');
@@ -67,7 +66,7 @@ test('the budget bounds the retries of an overload', async () => {
 });
 
 test('a wait that a node asks for needs no budget, which can be set', async () => {
-  const paused = refuse('UNAVAILABLE', { detail: 'a is paused while it gets other shards' });
+  const paused = refuseFor('reshard', 'UNAVAILABLE');
   const steps = [paused, refuse('OVERLOADED', { retry_after_ms: 1 }), refuse('NO_QUORUM', { retry_after_ms: 1 })];
   const fetch: Fetch = async (_, { signal }) => (steps.shift() ?? ok())(signal as AbortSignal);
   const keyspace = new Client('127.0.0.1:1', { fetch, retryPercent: 0, retryBurst: 0 }).keyspace();

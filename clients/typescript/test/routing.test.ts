@@ -34,11 +34,11 @@ test('calls go to working leaders, and follow the nodes only on request', async 
   assert.equal(await nodes(), '212');
 });
 
-test('a long session is split unless the node is old, and its changes can precede the body', async () => {
+test('a long session is split, and its changes can precede the body', async () => {
   const seen: string[] = [];
   const fetch: Fetch = async (_, init) => {
     const pieces = ['', '-2', '-3'].flatMap((end) => new Headers(init.headers).get(`quorate-session${end}`) ?? []);
-    if (seen.push(pieces.join(' ')) === 1) return new Response('', { status: 400 });
+    seen.push(pieces.join(' '));
     const body = ':1:0,2:5;7=;8=1:2@9.00000\n{"revision":3}';
     return new Response(body, { headers: { ...headers, 'quorate-session-changes': 'body' } });
   };
@@ -48,7 +48,7 @@ test('a long session is split unless the node is old, and its changes can preced
   client.session.join(sent);
   const { revision, receipt } = await client.keyspace().put('a', '');
   assert.deepEqual([revision, receipt.session, client.session.token], [3n, expected, expected]);
-  assert.deepEqual(seen, [sent.replace(/.{3900}/g, '$&+ '), sent]);
+  assert.deepEqual(seen, [sent.replace(/.{3900}/g, '$&+ ')]);
 });
 
 test('a named node stays in use while a switch demotes it', async (t) => {

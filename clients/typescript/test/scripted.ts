@@ -15,6 +15,10 @@ export const refuse =
   (code: string, fields = {}): Step =>
   () =>
     Response.json({ code, applied: 'not_applied', detail: '', ...fields }, { status: 503 });
+export const refuseFor =
+  (reason: string, code: string): Step =>
+  () =>
+    Response.json({ code, applied: 'not_applied', detail: '' }, { status: 503, headers: { 'quorate-reason': reason } });
 export const fail =
   (code: string): Step =>
   () =>

@@ -86,7 +86,7 @@ pub struct Page {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
     /// Digest of the keys and revisions of this page and the earlier pages, for a compare with the target `digest`. It
-    /// needs the header `Quorate-Digest`, and cluster version 11.
+    /// needs the header `Quorate-Digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
     /// The consistency and durability guarantees that apply to this response.

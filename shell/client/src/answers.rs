@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use serde::{Deserialize, de::DeserializeOwned};
 
-use crate::{Guarantee, Page, Receipt, client::Answer};
+use crate::{Receipt, client::Answer};
 
 /// Result of reading one key. The guarantee also covers the absence of the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,15 +96,6 @@ pub struct Created {
     pub version: u64,
     /// Guarantees of the response.
     pub receipt: Receipt,
-}
-
-/// Parses a page. A node of an earlier release sends no position, but the revision of a single shard is one.
-pub(crate) fn page(answer: &Answer) -> Result<Page, String> {
-    let mut page: Page = json(answer)?;
-    if page.position.is_none() && page.receipt.delivered == Guarantee::Linearizable {
-        page.position = page.receipt.revision.map(|revision| revision.to_string());
-    }
-    Ok(page)
 }
 
 /// Parses the expiry of a key.

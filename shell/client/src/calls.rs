@@ -141,22 +141,14 @@ impl<T> ReadCall<T> {
     /// # Errors
     /// As for an awaited read. A key that does not exist is the error [`Code::KeyNotFound`](crate::Code::KeyNotFound).
     pub async fn response(self) -> Result<Response<T>, Error> {
-        respond(&self.client, self.outgoing, self.parse).await
+        self.client.response(&self.outgoing, self.parse).await
     }
 
     /// Sends the read to one node, once, and waits for at most `wait`.
     ///
     /// # Errors
     /// The failure of the attempt.
-    pub async fn response_of(
-        mut self,
-        endpoint: &Endpoint,
-        wait: Duration,
-    ) -> Result<Response<T>, AttemptError> {
-        // A single attempt has no fallback for a node of an earlier release.
-        if !self.client.explicit {
-            self.outgoing.omit("snapshot");
-        }
+    pub async fn response_of(self, endpoint: &Endpoint, wait: Duration) -> Result<Response<T>, AttemptError> {
         self.client.response_of(endpoint, &self.outgoing, self.parse, wait).await
     }
 }
@@ -231,15 +223,6 @@ pub(crate) fn check_idempotency_key(key: &str) -> Result<(), Error> {
     Ok(())
 }
 
-async fn respond<T>(client: &Client, outgoing: Outgoing, parse: Parser<T>) -> Result<Response<T>, Error> {
-    let began = client.now();
-    let error = match client.response(&outgoing, parse).await {
-        Ok(response) => return Ok(response),
-        Err(error) => error,
-    };
-    client.response(&client.fallback(outgoing, began, error)?, parse).await
-}
-
 fn known_response<T>(reply: &Reply, parse: Parser<T>) -> Result<Response<T>, Error> {
     Response::parse(reply, parse, 0).map_err(|error| Error::misread(Applied::NotApplied, error))
 }
@@ -254,12 +237,10 @@ impl<T: Send + 'static> IntoFuture for ReadCall<T> {
             return join_pages(client, outgoing, limit);
         }
         Box::pin(async move {
-            let began = client.now();
-            let answer =
-                if coalesce { client.call_coalesced(&outgoing).await } else { client.call(&outgoing).await };
-            let answer = match answer {
-                Ok(answer) => answer,
-                Err(error) => client.call(&client.fallback(outgoing, began, error)?).await?,
+            let answer = if coalesce {
+                client.call_coalesced(&outgoing).await?
+            } else {
+                client.call(&outgoing).await?
             };
             parse(&answer).map_err(|error| Error::misread(Applied::NotApplied, error))
         })
@@ -410,7 +391,11 @@ impl<T> WriteCall<T> {
             return known_response(&reply, self.parse);
         }
         self.outgoing.trace_records();
-        respond(&self.client, self.outgoing, self.parse).await
+        let (client, began) = (&self.client, self.client.now());
+        match client.response(&self.outgoing, self.parse).await {
+            Ok(response) => Ok(response),
+            Err(error) => client.response(&client.fallback(self.outgoing, began, error)?, self.parse).await,
+        }
     }
 
     /// Sends the write to one node, once, and waits for at most `wait`.

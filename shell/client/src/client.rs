@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 use hyper::body::Incoming;
 use tokio::{sync::Notify, time::Instant};
@@ -366,7 +367,13 @@ impl Client {
             let open = |attempt: Attempt, mut headers: Headers| async move {
                 headers.push(changes_header());
                 let (endpoint, address) = (self.shared.endpoints.get(attempt.node), outgoing.address());
-                let opened = self.shared.transport.open(&endpoint, &address, &headers, attempt.wait);
+                let opened = self.shared.transport.open_with_body(
+                    &endpoint,
+                    &address,
+                    &headers,
+                    Bytes::new(),
+                    attempt.wait,
+                );
                 opened.await.map(|body| (attempt.node, body))
             };
             self.drive(outgoing, open).await

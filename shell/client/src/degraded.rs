@@ -6,8 +6,8 @@ use std::{sync::atomic::Ordering, time::Duration};
 use futures_util::future::join_all;
 
 use crate::{
-    Client, Code,
-    api::{keyspaces::ShardLeaders, status::Status},
+    Client,
+    api::keyspaces::ShardLeaders,
     outgoing::encode,
     wire::{AttemptError, Endpoint, Reply},
 };
@@ -70,21 +70,7 @@ impl Client {
     async fn is_led(&self, endpoint: &Endpoint, keyspace: &str) -> Option<bool> {
         let (client, path) =
             (self.explicit(), format!("/v1/keyspaces/{}/leaders", encode(keyspace.as_bytes())));
-        match client.query::<ShardLeaders>(&path).response_of(endpoint, SEARCH_INTERVAL).await {
-            Ok(shards) => Some(!shards.leaders.is_empty() && shards.leaders.iter().all(Option::is_some)),
-            // Nodes of 0.2.0 lack that route. Their status needs no permission.
-            Err(AttemptError::Problem(problem))
-                if Code::from_name(&problem.code) == Code::InvalidArgument =>
-            {
-                let status = client.status().response_of(endpoint, SEARCH_INTERVAL).await.ok()?;
-                Some(knows_leaders(&status, keyspace))
-            }
-            Err(_) => None,
-        }
+        let shards = client.query::<ShardLeaders>(&path).response_of(endpoint, SEARCH_INTERVAL).await.ok()?;
+        Some(!shards.leaders.is_empty() && shards.leaders.iter().all(Option::is_some))
     }
-}
-
-fn knows_leaders(status: &Status, keyspace: &str) -> bool {
-    let mut shards = status.groups.iter().filter(|group| group.keyspace == keyspace).peekable();
-    shards.peek().is_some() && shards.all(|shard| shard.leader.is_some())
 }

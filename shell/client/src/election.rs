@@ -79,11 +79,6 @@ impl Campaign {
         Campaign { request: self.request.ttl(ttl), ..self }
     }
 
-    /// Resigns in the background when the office is dropped, like [`LockRequest::release_on_drop`].
-    pub fn resign_on_drop(self) -> Campaign {
-        Campaign { request: self.request.release_on_drop(), ..self }
-    }
-
     /// Limits the wait for other leaders. By default, a candidate waits forever, also through outages.
     pub fn wait(self, wait: Duration) -> Campaign {
         Campaign { wait, ..self }

@@ -305,8 +305,8 @@ impl Error {
         self
     }
 
-    /// The cause within the code, such as `several_shards`. It is `None` if no node has answered, for a watch, and with
-    /// nodes before 0.6.0.
+    /// The cause within the code, such as `several_shards`. It is `None` if no node has answered, and for an error that
+    /// ends a running watch.
     pub fn reason(&self) -> Option<&str> {
         self.0.reason.as_deref()
     }

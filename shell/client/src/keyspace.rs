@@ -72,7 +72,7 @@ impl Keyspace {
         let mut outgoing = self.outgoing(Class::Read, Method::GET, "keys");
         outgoing.ask("prefix", prefix);
         outgoing.ask("values", "true");
-        let call = ReadCall::new(self.client.clone(), outgoing, answers::page);
+        let call = ReadCall::<Page>::new(self.client.clone(), outgoing, answers::json);
         if self.client.explicit { call } else { call.snapshot() }
     }
 

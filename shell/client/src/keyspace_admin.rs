@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// Asks whether a backup with these contents can be restored, and changes nothing. `backup` is the backup's ID in
-    /// hexadecimal digits. With `replace`, the restore may replace existing data. Nodes serve this call from 0.5.0 on.
+    /// hexadecimal digits. With `replace`, the restore may replace existing data.
     pub fn check_restore(
         &self,
         backup: &str,
@@ -85,7 +85,10 @@ impl Client {
     ) -> Result<Incoming, AttemptError> {
         let headers = [(TIMEOUT_HEADER, CHECKPOINT_MS.into())];
         let wait = Duration::from_millis(CHECKPOINT_MS) + RESPONSE_MAX;
-        self.transport().open_with_body(endpoint, path, &headers, body, wait).await
+        self.transport()
+            .open_with_body(endpoint, path, &headers, body, wait)
+            .await
+            .map_err(|failed| failed.error)
     }
 }
 

@@ -203,7 +203,6 @@ pub struct LockRequest {
     name: String,
     ttl: Duration,
     wait: Duration,
-    releases_on_drop: bool,
     /// The value of an election's candidate.
     pub(crate) value_base64: Option<String>,
 }
@@ -211,14 +210,7 @@ pub struct LockRequest {
 impl LockRequest {
     pub(crate) fn new(keyspace: Keyspace, name: &str) -> LockRequest {
         let (ttl, wait) = (Duration::from_secs(10), Duration::from_secs(60));
-        LockRequest {
-            keyspace,
-            name: name.to_owned(),
-            ttl,
-            wait,
-            releases_on_drop: false,
-            value_base64: None,
-        }
+        LockRequest { keyspace, name: name.to_owned(), ttl, wait, value_base64: None }
     }
 
     /// Sets how long the lock stays held after its holder has disappeared. The default is 10 s.
@@ -231,10 +223,9 @@ impl LockRequest {
         LockRequest { wait, ..self }
     }
 
-    /// Releases the lock in the background when it is dropped, for example with a cancelled task. By default, a dropped
-    /// lock stays held until its [`ttl`](LockRequest::ttl) is over. A cancelled wait always leaves the queue.
+    /// Has no effect: every lock is released in the background when it is dropped.
     pub fn release_on_drop(self) -> LockRequest {
-        LockRequest { releases_on_drop: true, ..self }
+        self
     }
 
     async fn acquire(self) -> Result<Lock, Error> {
@@ -245,11 +236,10 @@ impl LockRequest {
             ));
         }
         let began = self.keyspace.client.now();
-        let mut lease = Lease::grant(&self.keyspace, self.ttl, Some(&self.name)).await?.revoke_on_drop();
+        let lease = Lease::grant(&self.keyspace, self.ttl, Some(&self.name)).await?.revoke_on_drop();
         match self.wait_for_turn(lease.id, began).await {
             Ok(LockGrant { token, fence, .. }) => {
                 let keyspace = self.keyspace.fenced(&fence)?;
-                lease.ends_with_drop = self.releases_on_drop;
                 let checks = tokio::spawn(check_holder(self, token, lease.lives_until.clone()));
                 Ok(Lock { keyspace, token, lease, _checks: AbortOnDrop(checks.abort_handle()) })
             }
@@ -310,6 +300,8 @@ impl IntoFuture for LockRequest {
 ///
 /// A check before the write would not be enough, since this process may be paused between the check and the write.
 /// So every write carries the fencing token, and the cluster compares it.
+///
+/// A lock that is dropped, for example with a cancelled task, is released in the background.
 pub struct Lock {
     keyspace: Keyspace,
     token: u64,

@@ -95,7 +95,7 @@ pub(crate) fn list_in_pages(client: Client, outgoing: Outgoing, limit: u32) -> C
     Box::pin(async move {
         let time_left = countdown(&client, outgoing.deadline);
         let call = |wanted: u32| {
-            let call = ReadCall::new(client.clone(), outgoing.clone(), answers::page);
+            let call = ReadCall::<Page>::new(client.clone(), outgoing.clone(), answers::json);
             call.limit(wanted.min(RANGE_ITEMS_MAX)).deadline(time_left())
         };
         let mut page = call(limit).await?;

@@ -74,15 +74,10 @@ pub fn absent(key: impl AsRef<[u8]>) -> Compare {
     compare(key, CompareTarget::Version, Relation::Equal, 0)
 }
 
-/// No key exists from `start` up to `end`. An empty `end` is no limit.
-pub(crate) fn empty_range(start: &[u8], end: &[u8]) -> Compare {
-    Compare(TxnCompare { range_end_base64: encoded(end), ..absent(start).0 })
-}
-
-/// The range has the keys and revisions of the list with this digest.
+/// The range has the keys and revisions of the list with this digest. An empty `end` is no limit.
 pub(crate) fn unchanged_range(start: &[u8], end: &[u8], digest: String) -> Compare {
     let (target, value) = (Some(CompareTarget::Digest), Some(NumberOrText::Text(digest)));
-    Compare(TxnCompare { target, value, ..empty_range(start, end).0 })
+    Compare(TxnCompare { target, value, range_end_base64: encoded(end), ..absent(start).0 })
 }
 
 /// A compare of the same keys that never holds.
@@ -288,15 +283,13 @@ impl TryFrom<TransactedBody> for Transacted {
         let TransactedBody { succeeded, revision, responses, receipt } = body;
         let (done, is_truncated) = (Vec::deserialize(&responses)?, is_truncated(&responses));
         let results = responses.as_array().into_iter().flatten();
-        let mod_revisions = results.map(|result| mod_revision(result, receipt.revision)).collect();
+        let mod_revisions = results.map(mod_revision).collect();
         Ok(Transacted { succeeded, revision, mod_revisions, done, is_truncated, receipt })
     }
 }
 
-/// Nodes of earlier releases send only the revision of the whole transaction.
-fn mod_revision(result: &Value, of_transaction: Option<u64>) -> Option<u64> {
-    let write = ["put", "increment", "delete"].into_iter().find_map(|name| result.get(name))?;
-    write["mod_revision"].as_u64().or(of_transaction).filter(|_| write["deleted"] != 0)
+fn mod_revision(result: &Value) -> Option<u64> {
+    ["put", "increment", "delete"].into_iter().find_map(|name| result[name]["mod_revision"].as_u64())
 }
 
 fn is_truncated(responses: &Value) -> bool {

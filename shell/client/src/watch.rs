@@ -338,15 +338,6 @@ impl Listener {
                     self.client.rest(node, REST);
                     error
                 }
-                // A node of an earlier release can continue a single shard from its revision.
-                Err(error)
-                    if error.is_unknown_parameter("after")
-                        && self.after.as_deref().is_some_and(is_of_one_shard) =>
-                {
-                    self.after = None;
-                    self.outgoing.omit("after");
-                    continue;
-                }
                 Err(error) => error,
             };
             let again = self.follow.on_lost(self.client.now(), fastrand::f64());
@@ -414,10 +405,6 @@ impl Listener {
             }
         }
     }
-}
-
-fn is_of_one_shard(position: &str) -> bool {
-    position == "now" || position.parse::<u64>().is_ok()
 }
 
 /// Gives the next bytes of a node's stream to the parser.

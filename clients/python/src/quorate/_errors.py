@@ -34,7 +34,7 @@ class Problem:
     reached: bool = True
     """False if no node was reached, so that the request certainly had no effect."""
     reason: str | None = None
-    """The cause within the code, such as `several_shards`. Nodes before 0.6.0 send none."""
+    """The cause within the code, such as `several_shards`."""
 
 
 class QuorateError(Exception):

@@ -12,9 +12,7 @@ REMEMBER_S = 10.0
 
 
 def is_leaderless(problem: Problem) -> bool:
-    """Returns whether a leaderless keyspace has rejected a feature. Nodes before 0.6.0 say so only in a sentence."""
-    if problem.reason is None:
-        return "replication = leaderless cannot" in problem.detail
+    """Returns whether a leaderless keyspace has rejected a feature."""
     return problem.reason in ("leaderless", "leaderless_idempotency_key")
 
 

@@ -39,19 +39,19 @@ class NodeInfo:
 
     @staticmethod
     def parse(said: Mapping[str, Any]) -> NodeInfo:
-        """Parses a node. Earlier releases list only voters, and report no changes."""
+        """Parses a node."""
         return NodeInfo(
             node=said["node"],
-            membership=said.get("membership", "voter"),
-            reachable=said.get("reachable", said["state"] == "active"),
+            membership=said["membership"],
+            reachable=said["reachable"],
             replica=said.get("replica"),
             peer=said["peer"],
             http=said["http"],
             etcd=said.get("etcd"),
             kafka=said.get("kafka"),
             zone=said["zone"],
-            changing=said.get("changing", False),
-            progress=said.get("progress", 1.0),
+            changing=said["changing"],
+            progress=said["progress"],
         )
 
 
@@ -66,7 +66,7 @@ class NodeList:
     progress: float
     """Estimate of the completed part of the changes, from 0 to 1."""
     data_nodes: frozenset[int] = frozenset()
-    """The data nodes, whose membership stays `learner`. The result of a change does not name them."""
+    """The data nodes, whose membership stays `learner`."""
     standby_nodes: frozenset[int] = frozenset()
     """Those data nodes that are standby nodes."""
     demoted_nodes: frozenset[int] = frozenset()
@@ -77,7 +77,7 @@ class NodeList:
         """Parses the list."""
         nodes = {node["node"]: NodeInfo.parse(node) for node in said["nodes"]}
         data, standby, demoted = (frozenset(said.get(f"{kind}_nodes", ())) for kind in ("data", "standby", "demoted"))
-        return NodeList(nodes, said.get("changing", False), said.get("progress", 1.0), data, standby, demoted)
+        return NodeList(nodes, said["changing"], said["progress"], data, standby, demoted)
 
     def endpoints(self, scheme: str, named: Sequence[str] = (), zone: str = "") -> list[str]:
         """Returns the serving nodes' endpoints. A standby node counts only if it is among the `named` endpoints, or in
@@ -132,15 +132,15 @@ class NodeChange:
 
     @staticmethod
     def parse(said: Mapping[str, Any]) -> NodeChange:
-        """Parses a result. Earlier releases only replace disks, and name only the node."""
+        """Parses a result."""
         return NodeChange(
             node=said["node"],
-            changed=said.get("changed", True),
+            changed=said["changed"],
             token=said.get("token"),
-            keyspaces_at_risk=said.get("keyspaces_at_risk", []),
-            reservations=[LostReservation.parse(part) for part in said.get("reservations", [])],
-            reservation_count=said.get("reservation_count", 0),
-            cluster=NodeList.parse(said.get("cluster", {"nodes": []})),
+            keyspaces_at_risk=said["keyspaces_at_risk"],
+            reservations=[LostReservation.parse(part) for part in said["reservations"]],
+            reservation_count=said["reservation_count"],
+            cluster=NodeList.parse(said["cluster"]),
         )
 
 

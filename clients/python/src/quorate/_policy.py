@@ -17,7 +17,6 @@ from functools import partial
 
 from ._breaker import Breaker, BreakerPolicy
 from ._errors import TEMPORARY, Applied, Problem, QuorateError, at_least, error
-from ._fallback import is_reshard
 from ._key_life import EXPIRED, KeyLife
 from ._request import AUTOMATIC_KEY_PREFIX
 from ._transport import unsent
@@ -285,7 +284,7 @@ class Call:
             self.nodes.silent_since[self.node] = now
         else:
             self.nodes.silent_since.pop(self.node, None)
-        if is_reshard(problem):
+        if problem.reason == "reshard":
             return self._pause_for_reshard(problem, now)
         self._record(now, failed=problem.status is None or problem.code in ("UNAVAILABLE", "NO_QUORUM"))
         if problem.code not in TEMPORARY:

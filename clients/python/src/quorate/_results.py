@@ -202,14 +202,13 @@ class Done:
     """For an operation on a delayed record or a schedule: whether that existed before."""
 
     @classmethod
-    def parse(cls, said: Mapping[str, Any], revision: int | None = None) -> Done:
+    def parse(cls, said: Mapping[str, Any]) -> Done:
         """Parses the server's JSON: an object with a field that names the operation. An unknown operation has only
-        its name, since its fields may have other meanings. Earlier releases send only the transaction's `revision`.
+        its name, since its fields may have other meanings.
         """
         operation = max(said, key=lambda name: name in _OPERATIONS)
         done = said[operation] if operation in _OPERATIONS else {}
         found, next_key = done.get("item"), done.get("next_base64")
-        has_written = operation in ("put", "increment") or done.get("deleted")
         return cls(
             operation=operation,
             create_revision=done.get("create_revision"),
@@ -220,10 +219,10 @@ class Done:
             next_key=None if next_key is None else to_text(base64.b64decode(next_key)),
             deleted=done.get("deleted", 0),
             succeeded=done.get("succeeded"),
-            answers=tuple(cls.parse(nested, revision) for nested in done.get("responses", ())),
+            answers=tuple(cls.parse(nested) for nested in done.get("responses", ())),
             partition=done.get("partition"),
             offset=done.get("offset"),
-            mod_revision=done.get("mod_revision", revision if has_written else None),
+            mod_revision=done.get("mod_revision"),
             delayed_id=done.get("delayed_id"),
             was_waiting=done.get("found"),
         )

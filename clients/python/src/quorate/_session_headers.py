@@ -1,43 +1,26 @@
 """Sessions in headers that common proxies accept: a request's token in pieces, and only its changes in the response."""
 
 import json
-import time
 from dataclasses import replace
 
-from ._errors import Problem
 from ._request import Answer
 from ._session import changed_token
 
 HEADER_BYTES_MAX = 7000
 """Longest token in one header. nginx accepts four buffers of 8 KiB, and a header must fit into one of them."""
 PIECE_BYTES = 3900
-WHOLE_S = 60.0
-"""Time for which an endpoint gets whole tokens after it has refused pieces, as nodes before 0.6.0 do."""
 CHANGES = "quorate-session-changes"
 
 
-class SessionHeaders:
-    """Writes tokens in the form that each endpoint accepts."""
-
-    def __init__(self) -> None:
-        self._whole_until: dict[str, float] = {}
-
-    def of(self, token: str, endpoint: str) -> dict[str, str]:
-        """Returns the headers of a request."""
-        if len(token) <= HEADER_BYTES_MAX or time.monotonic() < self._whole_until.get(endpoint, 0):
-            return {CHANGES: "true", "quorate-session": token} if token else {CHANGES: "true"}
-        headers = {CHANGES: "true"}
-        for number, at in enumerate(range(0, len(token), PIECE_BYTES), 1):
-            name = f"quorate-session-{number}" if at else "quorate-session"
-            headers[name] = token[at : at + PIECE_BYTES] + ("+" if at + PIECE_BYTES < len(token) else "")
-        return headers
-
-    def learn_refusal(self, sent: dict[str, str], endpoint: str, refusal: Problem) -> bool:
-        """Returns whether the node has refused the pieces, so that the request needs new headers."""
-        is_refused = "quorate-session-2" in sent and refusal.status == 400 and refusal.reason is None
-        if is_refused:
-            self._whole_until[endpoint] = time.monotonic() + WHOLE_S
-        return is_refused
+def session_headers(token: str) -> dict[str, str]:
+    """Returns the headers of a request."""
+    if len(token) <= HEADER_BYTES_MAX:
+        return {CHANGES: "true", "quorate-session": token} if token else {CHANGES: "true"}
+    headers = {CHANGES: "true"}
+    for number, at in enumerate(range(0, len(token), PIECE_BYTES), 1):
+        name = f"quorate-session-{number}" if at else "quorate-session"
+        headers[name] = token[at : at + PIECE_BYTES] + ("+" if at + PIECE_BYTES < len(token) else "")
+    return headers
 
 
 def with_whole_session(answer: Answer, sent: str) -> Answer:

@@ -67,7 +67,7 @@ class Appended:
     """None for a delayed record, which gets its offset when it is due."""
     receipt: Receipt
     delayed_id: str | None = field(default=None, compare=False)
-    """The ID by which a delayed record is moved or cancelled; None below cluster version 12."""
+    """The ID by which a delayed record is moved or cancelled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +154,7 @@ class StreamInfo:
     unavailable: tuple[UnavailablePartition, ...] = ()
     """The partitions that a partial description omits."""
     delayed: DelayedCounts | None = field(default=None, compare=False)
-    """Only `describe` returns the counts. They need cluster version 12, and all shards of the stream."""
+    """Only `describe` returns the counts. They need all shards of the stream."""
 
 
 @dataclass(frozen=True, slots=True)

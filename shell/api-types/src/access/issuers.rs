@@ -77,7 +77,7 @@ pub struct NewIssuer {
     #[serde(default)]
     pub replace: bool,
     /// The address at which the nodes read its discovery document; default: `/.well-known/openid-configuration` below
-    /// `url`. It needs cluster version 12.
+    /// `url`.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     pub discovery_url: Option<String>,
 }

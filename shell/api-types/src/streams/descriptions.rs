@@ -57,8 +57,8 @@ pub struct StreamState {
     /// absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unavailable: Vec<UnavailablePartition>,
-    /// The numbers of delayed records and schedules. They are absent with `limit`, and while they are unknown: below
-    /// cluster version 12, just after the upgrade to it, and while a shard of the stream is stopped.
+    /// The numbers of delayed records and schedules. They are absent with `limit`, and while they are unknown: while
+    /// the cluster counts those of an earlier release, and while a shard of the stream is stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "DelayedCounts")]
     pub delayed: Option<DelayedCounts>,

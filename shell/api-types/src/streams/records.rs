@@ -106,7 +106,7 @@ pub struct Position {
     pub partition: u32,
     /// Offset of the record; null if the record is delayed.
     pub offset: Option<u64>,
-    /// The ID by which a delayed record is moved or cancelled. It is absent below cluster version 12.
+    /// The ID by which a delayed record is moved or cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub delayed_id: Option<DelayedId>,
@@ -121,7 +121,7 @@ pub struct Appended {
     pub partition: u32,
     /// Offset of the record; null if the record is delayed.
     pub offset: Option<u64>,
-    /// The ID by which a delayed record is moved or cancelled. It is absent below cluster version 12.
+    /// The ID by which a delayed record is moved or cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]
     pub delayed_id: Option<DelayedId>,

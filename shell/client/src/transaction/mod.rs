@@ -90,7 +90,7 @@ impl Transaction {
     /// The keys with a prefix, and their values. A key that another client adds is a conflict too.
     ///
     /// # Errors
-    /// If the read fails, or has more keys than a transaction can guard: 100,000, or 511 below cluster version 11.
+    /// If the read fails, or has more keys than a transaction can guard: 100,000.
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Result<BTreeMap<Bytes, Bytes>, Error> {
         Ok(self.range(KeyRange::prefix(prefix)).await?.into_iter().collect())
     }
@@ -262,13 +262,13 @@ impl Transaction {
     /// Reads up to `count` keys. Returns the part of the range that is then known and guarded.
     async fn load_range(&self, range: &KeyRange, count: usize) -> Result<Bounds, Error> {
         let (mut items, mut bounds) = (Vec::new(), range.bounds.clone());
-        let (mut cursor, mut digest) = (String::new(), Some("0".to_owned()));
+        let (mut cursor, mut digest) = (String::new(), "0".to_owned());
         while items.len() < count {
             let limit = (count - items.len()).min(RANGE_ITEMS_MAX as usize);
             let mut call = self.keyspace.list(&range.prefix).limit(limit as u32);
             call = call.start(&bounds.start).end(&bounds.end).after(&cursor);
             call.outgoing.query.retain(|(_, value)| !value.is_empty());
-            let header = digest.and_then(|digest| HeaderValue::try_from(digest).ok());
+            let header = HeaderValue::try_from(digest).ok();
             call.outgoing
                 .headers
                 .extend(header.map(|value| (HeaderName::from_static("quorate-digest"), value)));
@@ -276,10 +276,10 @@ impl Transaction {
             let page = self.read(&|key| bounds.contains(key), call).await?;
             self.check_final(&page.receipt)?;
             items.extend(page.items);
-            digest = page.digest;
-            let keys_max = if digest.is_some() { RANGE_KEYS_MAX } else { TXN_LIST_MAX };
-            if items.len() > keys_max {
-                let detail = format!("a transaction cannot guard more than {keys_max} keys");
+            let unguarded = || self.fail(Error::misread(Applied::NotApplied, "the page has no digest"));
+            digest = page.digest.ok_or_else(unguarded)?;
+            if items.len() > RANGE_KEYS_MAX {
+                let detail = format!("a transaction cannot guard more than {RANGE_KEYS_MAX} keys");
                 return Err(self.fail(Error::invalid(detail, "read a range with bounds or a limit")));
             }
             let Some(next) = page.next else { break };
@@ -289,9 +289,6 @@ impl Transaction {
             Some(last) if range.is_descending => bounds.start = last.key.to_vec(),
             Some(last) => bounds.end = successor(&last.key),
             None => {}
-        }
-        if range.is_descending {
-            items.reverse();
         }
         self.with(|run| run.note_range(bounds.clone(), items, digest))?;
         Ok(bounds)

@@ -7,10 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{
-    range::{Bounds, successor},
-    turns::Footprint,
-};
+use super::{range::Bounds, turns::Footprint};
 use crate::{
     Error, Item,
     api::limits::TXN_LIST_MAX,
@@ -95,28 +92,13 @@ impl ReadsAndWrites {
         });
     }
 
-    /// Records all keys of a range, which are in ascending order.
-    pub fn note_range(&mut self, bounds: Bounds, items: Vec<Item>, digest: Option<String>) {
-        self.listed.push(bounds.clone());
-        let Bounds { mut start, end } = bounds;
-        if let Some(digest) = digest {
-            self.guards.push(txn::unchanged_range(&start, &end, digest));
-            for item in items {
-                self.reads.entry(item.key).or_insert(item.value);
-            }
-            return;
-        }
-        // Below cluster version 11, only a compare of each gap finds every new key.
+    /// Records all keys of a range.
+    pub fn note_range(&mut self, bounds: Bounds, items: Vec<Item>, digest: String) {
+        self.guards.push(txn::unchanged_range(&bounds.start, &bounds.end, digest));
+        self.listed.push(bounds);
         for item in items {
-            self.guard_gap(&Bounds { start, end: item.key.to_vec() });
-            start = successor(&item.key);
-            self.note(item.key, item.value, item.mod_revision);
+            self.reads.entry(item.key).or_insert(item.value);
         }
-        self.guard_gap(&Bounds { start, end });
-    }
-
-    fn guard_gap(&mut self, gap: &Bounds) {
-        self.guards.extend((!gap.is_empty()).then(|| txn::empty_range(&gap.start, &gap.end)));
     }
 
     /// Combines a write with the earlier write of its key, since a transaction changes a key only once.
@@ -164,10 +146,7 @@ impl ReadsAndWrites {
             return Ok(());
         }
         let detail = format!("the transaction's reads need more than {TXN_LIST_MAX} compares");
-        Err(Error::invalid(
-            detail,
-            "read fewer keys; below cluster version 11, each listed key needs two compares",
-        ))
+        Err(Error::invalid(detail, "read fewer keys, or list them: a list needs only one compare"))
     }
 }
 

@@ -116,7 +116,7 @@ pub enum AttemptError {
     },
 }
 
-/// A failed attempt with the header `Quorate-Reason`. The released [`RemoteProblem`] is exhaustive, and cannot hold it.
+/// A failed attempt with the header `Quorate-Reason`.
 #[derive(Debug)]
 pub(crate) struct FailedAttempt {
     pub error: AttemptError,

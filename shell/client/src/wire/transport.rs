@@ -5,7 +5,7 @@
 use std::{
     error::Error,
     path::Path,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -26,7 +26,7 @@ use super::{
     renewed::{FileText, Renewed},
     session_headers::{changes_header, has_long_token, with_headers, with_whole_session},
 };
-use crate::{Applied, Code, calls::Erased, client::lock};
+use crate::{Applied, Code, calls::Erased};
 
 /// Time limit for connecting to a node.
 const CONNECT_MS_MAX: u64 = 2_000;
@@ -42,13 +42,10 @@ const NODE_MS_MAX: u64 = 60_000;
 pub(crate) const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("quorate-timeout-ms");
 /// The header with the cause of an error.
 pub(crate) const REASON_HEADER: &str = "quorate-reason";
-/// Without this header, a node hides the contract fields that release 0.3.0 does not know.
 const USER_AGENT: HeaderValue = HeaderValue::from_static(concat!("quorate/", env!("CARGO_PKG_VERSION")));
 /// Time after which idle connections are closed. It must be shorter than the time after which nodes close them,
 /// since a request that crosses the closing has an unknown outcome.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// Time for which session tokens are sent whole after a node has refused pieces, as nodes before 0.6.0 do.
-const WHOLE_TOKENS: Duration = Duration::from_secs(60);
 
 type Pool = HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
@@ -83,7 +80,6 @@ pub struct Transport {
     /// The settings with which it began. `http` follows their files.
     tls: Arc<Tls>,
     authorization: Option<Renewed<HeaderValue>>,
-    pieces_refused_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Default for Transport {
@@ -105,7 +101,7 @@ impl Transport {
             tls.files.clone(),
             Box::new(|files| Some(pool(Tls::of(files).ok()?.config))),
         );
-        Transport { http, tls: Arc::new(tls), authorization: None, pieces_refused_at: Arc::default() }
+        Transport { http, tls: Arc::new(tls), authorization: None }
     }
 
     /// The same certificates and login, with other connections.
@@ -182,24 +178,16 @@ impl Transport {
         self.http.has_files() || self.authorization.as_ref().is_some_and(Renewed::has_files)
     }
 
-    fn sends_pieces(&self, headers: &[(HeaderName, HeaderValue)]) -> bool {
-        has_long_token(headers) && lock(&self.pieces_refused_at).is_none_or(|at| at.elapsed() > WHOLE_TOKENS)
-    }
-
-    /// Whether a node has refused only a login or a form of the session that the next request will not have.
-    fn is_outdated(&self, failed: &FailedAttempt, sent_at: Instant, in_pieces: bool) -> bool {
+    /// Whether a node has refused only a login or a certificate that the next request will not have.
+    fn is_outdated(&self, failed: &FailedAttempt, sent_at: Instant) -> bool {
         let AttemptError::Problem(problem) = &failed.error else { return false };
-        match (Code::from_name(&problem.code), problem.applied) {
-            (Code::Unauthenticated, Applied::NotApplied) => {
-                self.authorization.as_ref().is_some_and(|login| login.has_changed_since(sent_at))
-                    || self.http.has_changed_since(sent_at)
-            }
-            (Code::InvalidArgument, Applied::NotApplied) if in_pieces && failed.reason.is_none() => {
-                *lock(&self.pieces_refused_at) = Some(Instant::now());
-                true
-            }
-            _ => false,
-        }
+        let is_renewed = || {
+            self.authorization.as_ref().is_some_and(|login| login.has_changed_since(sent_at))
+                || self.http.has_changed_since(sent_at)
+        };
+        Code::from_name(&problem.code) == Code::Unauthenticated
+            && problem.applied == Applied::NotApplied
+            && is_renewed()
     }
 
     /// Begins a request with the common headers.
@@ -243,7 +231,7 @@ impl Transport {
         mut wait: Duration,
     ) -> Result<Reply, FailedAttempt> {
         loop {
-            let (sent_at, in_pieces) = (Instant::now(), self.sends_pieces(&request.headers));
+            let (sent_at, in_pieces) = (Instant::now(), has_long_token(&request.headers));
             let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
             let node_ms = (wait_ms - ANSWER_MARGIN_MS.min(wait_ms / 10)).clamp(1, NODE_MS_MAX);
             let mut head =
@@ -253,7 +241,7 @@ impl Transport {
             }
             let reply = self.exchange(with_headers(head, &request.headers, in_pieces), request, wait).await?;
             match successful(with_whole_session(reply, &request.headers)?) {
-                Err(failed) if self.is_outdated(&failed, sent_at, in_pieces) => {
+                Err(failed) if self.is_outdated(&failed, sent_at) => {
                     wait = wait.saturating_sub(sent_at.elapsed())
                 }
                 result => return result,
@@ -287,10 +275,10 @@ impl Transport {
         headers: &[(HeaderName, HeaderValue)],
         wait: Duration,
     ) -> Result<Incoming, AttemptError> {
-        self.open_with_body(endpoint, path, headers, Bytes::new(), wait).await
+        self.open_with_body(endpoint, path, headers, Bytes::new(), wait).await.map_err(|failed| failed.error)
     }
 
-    /// Like [`Transport::open`]. A body that is not empty makes the request a `POST`.
+    /// Like [`Transport::open`], and keeps the reason of an error. A body that is not empty makes the request a `POST`.
     pub(crate) fn open_with_body<'a>(
         &'a self,
         endpoint: &'a Endpoint,
@@ -298,11 +286,11 @@ impl Transport {
         headers: &'a [(HeaderName, HeaderValue)],
         body: Bytes,
         wait: Duration,
-    ) -> Erased<'a, Result<Incoming, AttemptError>> {
+    ) -> Erased<'a, Result<Incoming, FailedAttempt>> {
         Box::pin(async move {
             let opening = async {
                 loop {
-                    let (sent_at, in_pieces) = (Instant::now(), self.sends_pieces(headers));
+                    let (sent_at, in_pieces) = (Instant::now(), has_long_token(headers));
                     let head = if body.is_empty() {
                         self.begin(endpoint, Method::GET, path)?
                     } else {
@@ -315,13 +303,17 @@ impl Transport {
                         return Ok(response.into_body());
                     }
                     match successful(with_whole_session(read_answer(response).await?, headers)?) {
-                        Ok(reply) => return Err(AttemptError::Foreign { status: reply.status.as_u16() }),
-                        Err(failed) if self.is_outdated(&failed, sent_at, in_pieces) => {}
-                        Err(failed) => return Err(failed.error),
+                        Ok(reply) => {
+                            return Err(FailedAttempt::from(AttemptError::Foreign {
+                                status: reply.status.as_u16(),
+                            }));
+                        }
+                        Err(failed) if self.is_outdated(&failed, sent_at) => {}
+                        Err(failed) => return Err(failed),
                     }
                 }
             };
-            tokio::time::timeout(wait, opening).await.unwrap_or(Err(AttemptError::TimedOut))
+            tokio::time::timeout(wait, opening).await.unwrap_or(Err(AttemptError::TimedOut.into()))
         })
     }
 

@@ -42,7 +42,7 @@ async fn a_cancelled_caller_leaves_no_lock_and_no_place() {
     let node = start(config(directory.path())).await.unwrap();
     let keys = Client::new([node.url("")]).unwrap().keyspace("default");
     let lock = |name| keys.lock(name).ttl(Duration::from_secs(3_600));
-    let held = lock("a").release_on_drop().await.unwrap();
+    let held = lock("a").await.unwrap();
     let mut places = keys.watch_prefix("a/").from_revision(held.token() + 1).await.unwrap();
     tokio::select! {
         _ = lock("a").into_future() => panic!("the lock is held"),
@@ -50,8 +50,7 @@ async fn a_cancelled_caller_leaves_no_lock_and_no_place() {
     }
     drop(held);
     drop(lock("a").await.unwrap());
-    // Released programs may use a dropped lock as a pause between two runs.
-    assert!(lock("a").wait(Duration::ZERO).await.is_err());
+    lock("a").await.unwrap().release().await.unwrap();
     drop(places);
     node.stop().await;
 }

@@ -56,7 +56,7 @@ async fn the_reason_decides_whether_an_automatic_key_is_dropped() {
         (Some("idempotency_key"), "another sentence", true),
         (Some("leaderless_idempotency_key"), "another sentence", true),
         (Some("other"), "too large for an idempotency key", false),
-        (None, "too large for an idempotency key", true),
+        (None, "too large for an idempotency key", false),
     ] {
         // The code of the last error shows whether its request had a key.
         let refuse = move |headers: HeaderMap| async move {

@@ -29,9 +29,9 @@ async fn client_of(respond: impl Fn(u32, &HeaderMap) -> Response + Clone + Send 
     Client::with([address.to_string()], settings).unwrap()
 }
 
-fn refusal(code: &str, detail: &str) -> Response {
-    let problem = json!({"code": code, "applied": "not_applied", "detail": detail, "retry_after_ms": 5});
-    (StatusCode::SERVICE_UNAVAILABLE, Json(problem)).into_response()
+fn refusal(code: &str, reason: &str) -> Response {
+    let problem = json!({"code": code, "applied": "not_applied", "detail": "", "retry_after_ms": 5});
+    (StatusCode::SERVICE_UNAVAILABLE, [("quorate-reason", reason)], Json(problem)).into_response()
 }
 
 fn request(session: &str) -> Request {
@@ -42,13 +42,13 @@ fn request(session: &str) -> Request {
 #[tokio::test]
 async fn only_a_requested_wait_needs_no_budget() {
     let cases = [
-        ("UNAVAILABLE", types::phrases::PAUSED, Some(21)),
-        ("OVERLOADED", "", Some(21)),
-        ("NO_QUORUM", "", None),
+        ("UNAVAILABLE", "reshard", Some(21)),
+        ("OVERLOADED", "other", Some(21)),
+        ("NO_QUORUM", "other", None),
     ];
-    for (code, detail, attempts) in cases {
+    for (code, reason, attempts) in cases {
         let client =
-            client_of(move |number, _| if number < 20 { refusal(code, detail) } else { ().into_response() })
+            client_of(move |number, _| if number < 20 { refusal(code, reason) } else { ().into_response() })
                 .await;
         let result = client.request(&request("1:1"), Repeat::Once).await;
         assert_eq!(result.ok().map(|(_, attempts)| attempts), attempts, "{code}");
@@ -57,30 +57,22 @@ async fn only_a_requested_wait_needs_no_budget() {
 }
 
 #[tokio::test]
-async fn a_long_session_travels_in_pieces_until_a_node_refuses_them() {
+async fn a_long_session_travels_in_pieces() {
     let token = (1..=1024).map(|group| format!("{group}:123456")).collect::<Vec<_>>().join(",");
     let whole = token.clone();
-    let client = client_of(move |number, headers| {
+    let client = client_of(move |_, headers| {
         let pieces = ["", "-2", "-3"].map(|suffix| headers.get(format!("quorate-session{suffix}")));
         let text: String = pieces.iter().flatten().map(|piece| piece.to_str().unwrap()).collect();
-        assert_eq!(
-            (text.replace('+', ""), text.matches('+').count()),
-            (whole.clone(), if number < 2 { 2 } else { 0 })
-        );
-        if number == 1 {
-            return refusal("INVALID_ARGUMENT", "");
-        }
+        assert_eq!((text.replace('+', ""), text.matches('+').count()), (whole.clone(), 2));
         let head = [("quorate-session-changes", "body"), ("quorate-receipt", r#"{"session":""}"#)];
         (head, ":1:0,2:7@5.00001\nvalue\n").into_response()
     })
     .await;
     let changed = token.replacen("1:123456,2:123456", "2:7", 1) + "@5.00001";
-    for _ in 0..3 {
-        let (reply, _) = client.request(&request(&token), Repeat::Once).await.unwrap();
-        assert_eq!(reply.body, "value\n");
-        assert_eq!(reply.headers["quorate-session"], changed);
-        assert_eq!(reply.headers["quorate-receipt"], json!({"session": changed}).to_string());
-    }
+    let (reply, _) = client.request(&request(&token), Repeat::Once).await.unwrap();
+    assert_eq!(reply.body, "value\n");
+    assert_eq!(reply.headers["quorate-session"], changed);
+    assert_eq!(reply.headers["quorate-receipt"], json!({"session": changed}).to_string());
 }
 
 #[tokio::test]
@@ -89,7 +81,7 @@ async fn a_retry_states_its_age_and_ends_with_its_idempotency_key() {
         // Only an attempt that may have been applied starts the age.
         assert_eq!(headers.contains_key("quorate-retry-age-ms"), number > 1);
         let (code, applied, reason) = match number {
-            0 => return refusal("UNAVAILABLE", ""),
+            0 => return refusal("UNAVAILABLE", "other"),
             1 => ("DEADLINE_EXCEEDED", "unknown", "other"),
             _ => ("DEADLINE_EXCEEDED", "unknown", "key_expired"),
         };

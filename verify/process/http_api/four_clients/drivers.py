@@ -88,7 +88,7 @@ def python(scratch: str, planted: bool) -> list[str]:
     source = ROOT / "clients/python/src"
     if planted:
         source = shutil.copytree(source, Path(scratch, "python"))
-        plant(source / "quorate/_sync/transaction.py", 'self._guards.append(_of_range(keys, "digest", digest))', "pass")
+        plant(source / "quorate/_sync/transaction.py", "self._guards.append(_unchanged_range(keys, digest))", "pass")
     return ["env", f"PYTHONPATH={source}", sys.executable, str(Path(__file__).with_name("python_driver.py"))]
 
 

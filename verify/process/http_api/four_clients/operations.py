@@ -46,16 +46,17 @@ def hung_node(_stage: Stage, driver: Driver) -> None:
         driver("get", **read)
 
 
-def problem_response(status: int, **problem: str) -> bytes:
+def problem_response(status: int, reason: str = "other", **problem: str) -> bytes:
     body = json.dumps({**problem, "status": status, "retry_safe": True})
     head = f"content-type: application/problem+json\r\nretry-after: 1\r\ncontent-length: {len(body)}"
+    head += f"\r\nquorate-reason: {reason}"
     return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\n{head}\r\n\r\n{body}".encode()
 
 
 def paused_keyspace(stage: Stage) -> None:
-    """A node of release 0.5.0 refuses each request of a reshard's pause at once, and sends no reason."""
+    """The refusals of a reshard's pause need no retry budget."""
     detail = 'keyspace "default" is paused while it gets other shards'
-    refusal = problem_response(503, code="UNAVAILABLE", applied="not_applied", detail=detail, next_step="retry")
+    refusal = problem_response(503, "reshard", code="UNAVAILABLE", applied="not_applied", detail=detail, next_step="")
     for driver in stage.drivers:
         driver("get", key=driver.key("none"))
         driver.proxies.respond(refusal, 3)

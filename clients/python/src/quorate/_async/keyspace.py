@@ -6,14 +6,13 @@ from functools import partial
 from typing import get_args
 
 from .._bytes import Bytes, optional_bytes, to_bytes, to_text
-from .._errors import QuorateError, at_least, error, flag, invalid, whole, wrong_type
+from .._errors import QuorateError, at_least, flag, invalid, whole, wrong_type
 from .._provisional import Reconcile, final_json
 from .._request import Ack, Answer, Request, Resend, as_json, check_keep_ttl, milliseconds, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
 from .._streams import GroupInfo, StreamInfo, group_info, stream_info
 from .._together import Follow, Followed, distinct_keys, entry
 from .._together import document as pipeline
-from .._transport import unsent
 from ..txn import Compare, Operation, document
 from .batches import get_in_steps, put_in_batches, written
 from .cached import AsyncCached
@@ -450,20 +449,13 @@ def _expiry(answer: Answer) -> float | None:
 
 
 def _page(answer: Answer) -> Page:
-    said, receipt = answer.json, answer.receipt
-    # A node of an earlier release sends no position, but the revision of a single shard is one.
-    single = None if receipt.revision is None or receipt.degraded else str(receipt.revision)
-    return Page(tuple(map(item, said["items"])), said["next"], receipt, said.get("position", single))
+    said = answer.json
+    return Page(tuple(map(item, said["items"])), said["next"], answer.receipt, said.get("position"))
 
 
 def _instant(page: Page) -> str | None:
-    """Returns the position for the pages after a strong page. A strong list never continues without one."""
-    if page.receipt.delivered != "linearizable":
-        return None
-    if page.position is None and page.next is not None:
-        advice = "finalize the cluster's upgrade, or pass a weaker level as `read`"
-        raise error(unsent("UNSUPPORTED_VERSION", "the cluster cannot show several pages at one instant", advice))
-    return page.position
+    """Returns the position for the pages after a strong page."""
+    return page.position if page.receipt.delivered == "linearizable" else None
 
 
 def _deleted(answer: Answer) -> Deleted:
@@ -473,5 +465,5 @@ def _deleted(answer: Answer) -> Deleted:
 
 def _transacted(answer: Answer) -> Transacted:
     said, receipt = answer.json, answer.receipt
-    answers = tuple(Done.parse(done, receipt.revision) for done in said["responses"])
+    answers = tuple(Done.parse(done) for done in said["responses"])
     return Transacted(said["succeeded"], said["revision"], answers, receipt)

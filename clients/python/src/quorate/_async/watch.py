@@ -9,7 +9,6 @@ import httpx
 from .._bytes import Bytes
 from .._errors import TEMPORARY, Problem, error
 from .._events import EventStream, ServerEvent
-from .._fallback import is_unknown_parameter
 from .._policy import REST_S
 from .._provisional import Outcome
 from .._receipt import Receipt
@@ -56,19 +55,9 @@ class AsyncWatch:
 
     def __aiter__(self) -> AsyncIterator[Change]:
         client = self.keyspace.client
-        return AsyncReader(
-            lambda: _events(client, self._url, self._patience_s, self._continues_at, self._adapts), self._accept
-        )
+        return AsyncReader(lambda: _events(client, self._url, self._patience_s, self._continues_at), self._accept)
 
     def _continues_at(self, node: int) -> bool:
-        return True
-
-    def _adapts(self, refusal: Problem) -> bool:
-        """A node of an earlier release can continue a single shard from its revision."""
-        position = self.position or "now"
-        if not (is_unknown_parameter(refusal, "after") and (position == "now" or position.isdecimal())):
-            return False
-        self._sends_position, self.next_revision = False, None if position == "now" else int(position) + 1
         return True
 
     def _accept(self, event: ServerEvent) -> Change | None:
@@ -117,10 +106,9 @@ async def _events(
     url: Callable[[], str],
     patience_s: float,
     continues_at: Callable[[int], bool] = lambda node: True,
-    adapts: Callable[[Problem], bool] = lambda refusal: False,
 ) -> AsyncGenerator[ServerEvent]:
     """Yields the events of one node after another. `url` returns the address that continues the stream.
-    `continues_at` can end the stream, and `adapts` says whether a refusal has changed that address.
+    `continues_at` can end the stream.
 
     The stream leaves each degraded node once, since another node may have a majority. It stays on the second visit.
     """
@@ -158,7 +146,7 @@ async def _events(
             continue
         except CONNECTION_ERRORS as failure:
             ended = lost(failure, endpoint, changes=False)
-        if client.is_outdated(envelope, ended) or adapts(ended):
+        if client.is_outdated(envelope, ended):
             continue
         failures, now = failures + 1, time.monotonic()
         # One silent node can use up the patience, so every other node gets an attempt too.

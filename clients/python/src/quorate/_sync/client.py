@@ -38,7 +38,7 @@ from .._results import KeyspaceInfo
 from .._routing import Routes
 from .._runtime import Repeater, pause
 from .._session import Session
-from .._session_headers import SessionHeaders, with_whole_session
+from .._session_headers import session_headers, with_whole_session
 from .._trace import trace_header, with_traced_records
 from .._transport import CONNECTION_ERRORS, Deadline, Envelope, lost, unsent
 from .access import Access
@@ -103,7 +103,6 @@ class Client:
         self._prober, self._probed_at = Repeater(self._probe), time.monotonic()
         self._turns = PerProcess(WeakValueDictionary[str, Turns])
         self._credentials = CredentialFiles(credentials)
-        self._session_headers = SessionHeaders()
         self._connections = Connections()
 
     def _own_connections(self) -> Connections:
@@ -358,15 +357,12 @@ class Client:
     def envelope(self, endpoint: str) -> Envelope:
         """Returns the login and the session for an attempt."""
         identity, token = self._credentials.current(), self.session.export()
-        return Envelope(endpoint, identity, token, {**identity.headers, **self._session_headers.of(token, endpoint)})
+        return Envelope(endpoint, identity, token, {**identity.headers, **session_headers(token)})
 
     def is_outdated(self, envelope: Envelope, refusal: Problem) -> bool:
         """Returns whether a refused request may be sent again at once, in a new envelope."""
-        if refusal.applied != "not_applied":
-            return False
-        if refusal.code == "UNAUTHENTICATED":
-            return self._credentials.current(0) != envelope.identity
-        return self._session_headers.learn_refusal(envelope.headers, envelope.endpoint, refusal)
+        is_denied = refusal.code == "UNAUTHENTICATED" and refusal.applied == "not_applied"
+        return is_denied and self._credentials.current(0) != envelope.identity
 
     def stream(self, envelope: Envelope, url: str, timeouts: dict[str, float]) -> OpenResponse:
         """Returns a response that arrives in pieces, for watches."""

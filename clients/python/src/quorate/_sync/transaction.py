@@ -248,8 +248,7 @@ class Transaction:
         bounds = {"prefix": to_bytes(prefix), "start": keys.start or None, "end": keys.end or None}
         options = {"values": "true", "read": "strong", "descending": "true" if descending else None}
         items: list[Item] = []
-        digest: str | None = "0"
-        cursor = None
+        digest, cursor = "0", None
         while len(items) < count:
             page = {"limit": int(min(PAGE_KEYS_MAX, count - len(items))), "cursor": cursor}
             request = Request(
@@ -258,30 +257,20 @@ class Transaction:
             with self._reading(Footprint(ranges=[keys])):
                 found, cursor, digest = self._keyspace.client.call(request)
                 items += found
-                if len(items) > (keys_max := RANGE_KEYS_MAX if digest else COMPARES_MAX):
-                    raise invalid(f"a transaction cannot guard more than {keys_max} keys", "pass bounds or a limit")
+                if len(items) > RANGE_KEYS_MAX:
+                    detail = f"a transaction cannot guard more than {RANGE_KEYS_MAX} keys"
+                    raise invalid(detail, "pass bounds or a limit")
             if cursor is None:
                 break
         if len(items) >= count:
             last = to_bytes(items[-1].key)
             keys = KeyRange(last, keys.end) if descending else KeyRange(keys.start, last + b"\0")
-        self._guard_range(keys, items[::-1] if descending else items, digest)
+        self._guards.append(_unchanged_range(keys, digest))
+        for listed in items:
+            self._reads.setdefault(to_bytes(listed.key), listed)
         self._listed.append(keys)
         self._check()
         return keys
-
-    def _guard_range(self, keys: KeyRange, items: Sequence[Item], digest: str | None) -> None:
-        if digest is not None:
-            self._guards.append(_of_range(keys, "digest", digest))
-            for found in items:
-                self._reads.setdefault(to_bytes(found.key), found)
-            return
-        # Below cluster version 11, only a compare of each gap finds every new key.
-        names = [to_bytes(found.key) for found in items]
-        gaps = map(KeyRange, [keys.start, *(name + b"\0" for name in names)], [*names, keys.end], strict=True)
-        self._guards += [_of_range(gap, "version", 0) for gap in gaps if not gap.is_empty]
-        for found in items:
-            self._note(found)
 
     def _knows(self, name: bytes) -> bool:
         return name in self._reads or isinstance(self._writes.get(name), _Replacement)
@@ -302,7 +291,7 @@ class Transaction:
         if self._has_ended:
             raise invalid("the transaction's function has returned", "use the transaction only in the function")
         if self._failure is None and len(self._guards) > COMPARES_MAX:
-            advice = "read fewer keys; below cluster version 11, each listed key needs two compares"
+            advice = "read fewer keys, or list them: a list needs only one compare"
             self._failure = invalid(f"the transaction's reads need more than {COMPARES_MAX} compares", advice)
         if self._failure is not None:
             raise self._failure
@@ -328,9 +317,9 @@ def _added(value: bytes | None, by: int) -> bytes:
     return b"%d" % whole("the sum", int(number[1] + number[2]) + by)
 
 
-def _of_range(keys: KeyRange, target: str, value: int | str) -> txn.Compare:
+def _unchanged_range(keys: KeyRange, digest: str) -> txn.Compare:
     bounds = {**given_base64("key", keys.start), **given_base64("range_end", keys.end)}
-    return txn.Compare({**bounds, "target": target, "result": "equal", "value": value})
+    return txn.Compare({**bounds, "target": "digest", "result": "equal", "value": digest})
 
 
 def _gets(names: Sequence[bytes], answer: Answer) -> list[Item]:
@@ -340,10 +329,10 @@ def _gets(names: Sequence[bytes], answer: Answer) -> list[Item]:
     return [item({**given_base64("key", name), **(said["get"]["item"] or missing)}) for name, said in results]
 
 
-def _page(answer: Answer) -> tuple[list[Item], str | None, str | None]:
+def _page(answer: Answer) -> tuple[list[Item], str | None, str]:
     _check_final(answer.receipt)
     said = answer.json
-    return list(map(item, said["items"])), said["next"], said.get("digest")
+    return list(map(item, said["items"])), said["next"], said["digest"]
 
 
 def _check_final(receipt: Receipt) -> None:
