@@ -32,30 +32,15 @@ impl Record {
         Ok(bytes)
     }
 
-    /// The value to store in a cluster at this version. A node of an earlier release would ignore the record and admit
-    /// everybody, or take a record with an unknown action for damaged.
+    /// The value to store in a cluster at this version. A node of an earlier release would take a record of a later
+    /// format for damaged.
     ///
     /// # Errors
-    /// `UNSUPPORTED_VERSION` if the record or an action needs a newer version, and those of [`Record::encode`].
+    /// `UNSUPPORTED_VERSION` if the record needs a newer version, and those of [`Record::encode`].
     pub fn encode_for(&self, cluster_version: u32) -> Result<Vec<u8>, Problem> {
-        let actions = self.roles.values().flat_map(|role| &role.grants).map(|grant| grant.action);
-        if let Some(newest) = actions.max_by_key(|action| action.since()) {
-            versions::require(&format!("a grant of {newest}"), newest.since(), cluster_version)?;
-        }
         if !self.origins.is_empty() {
             versions::require("the origin of a credential", Feature::TokenOrigins.since(), cluster_version)?;
         }
-        if !self.discovery_urls().is_empty() {
-            versions::require("a discovery URL", Feature::DiscoveryUrls.since(), cluster_version)?;
-        }
-        if !self.issuers.is_empty() {
-            versions::require("an issuer", Feature::Issuers.since(), cluster_version)?;
-        }
-        versions::require(
-            "a change of users, roles or protections",
-            Feature::Users.since(),
-            cluster_version,
-        )?;
         self.encode()
     }
 

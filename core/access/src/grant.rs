@@ -3,7 +3,7 @@
 //! A grant can precede its keyspace. The keyspace's deletion removes it.
 
 use serde::{Deserialize, Serialize};
-use types::{Feature, Problem, SYSTEM_KEYSPACE, contract::check_name};
+use types::{Problem, SYSTEM_KEYSPACE, contract::check_name};
 
 use crate::{invalid, words::words};
 
@@ -61,17 +61,6 @@ words!(Action, "an action", 15, {
 });
 
 impl Action {
-    /// The first cluster version whose releases all read a grant of the action.
-    pub const fn since(self) -> u32 {
-        use Action::*;
-        match self {
-            Read | Write | Manage | Admin | Monitor | Audit | Operate | Backup => Feature::Users.since(),
-            Describe | Create | Delete | Alter | DescribeConfigs | AlterConfigs | All => {
-                Feature::AclActions.since()
-            }
-        }
-    }
-
     /// Whether a grant of this action on names of a kind also allows the other action on them.
     pub fn includes(self, other: Action, kind: Kind) -> bool {
         use Action::*;

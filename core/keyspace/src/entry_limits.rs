@@ -19,7 +19,7 @@ pub enum EntryLimits {
     /// The limits of the first release.
     #[default]
     First,
-    /// The limits of [`types::Feature::RaisedLimits`].
+    /// The limits since release 0.5.0.
     Raised {
         /// Most keys that a transaction deletes in ranges.
         deleted_keys: u64,
@@ -30,7 +30,7 @@ impl EntryLimits {
     /// The highest limits that an entry can have.
     pub const HIGHEST: EntryLimits = EntryLimits::Raised { deleted_keys: TXN_DELETED_KEYS_MAX };
 
-    /// The limits for a command, from cluster version 10 on. `spare_bytes` returns the space that the fullest replica's
+    /// The limits for a command. `spare_bytes` returns the space that the fullest replica's
     /// disk has for new rows. A deletion whose checkpoint did not fit would stop all writes there.
     pub fn of(command: &Command, spare_bytes: impl FnOnce() -> u64) -> EntryLimits {
         let command = command.inner();

@@ -53,7 +53,7 @@ pub mod validate;
 pub use apply::{ApplyError, Effect, apply, apply_with};
 pub use codec::DecodeError;
 pub use command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswer};
-pub use counts::{COUNT_UNLIMITED, KeyCounts, count_limit};
+pub use counts::{COUNT_UNLIMITED, KeyCounts};
 pub use entry::{EarlyAck, IdempotencyTerms, LogCommand, Terms};
 pub use entry_limits::EntryLimits;
 pub use entry_size::{changes_more_than, deletes_more_than};

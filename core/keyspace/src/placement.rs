@@ -57,29 +57,18 @@ impl Command {
         }
     }
 
-    /// Checks the command for a keyspace with several shards. `spans_shards`: the keyspace has
-    /// [`types::Feature::AcrossShards`].
+    /// Checks the command for a keyspace with several shards.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for the revision of no shard. Without the feature, also for ranges and for leases of other shards.
-    pub fn check_sharded(&self, sharding: Sharding, spans_shards: bool) -> Result<(), Problem> {
-        if !spans_shards && let Some((lease, guests)) = self.guests(sharding).pop_first() {
-            return Err(invalid(
-                format!(
-                    "lease {lease} is in shard {} of the keyspace, and the key in shard {}",
-                    lease.shard(sharding.shards),
-                    guests.trailing_zeros()
-                ),
-                "grant a lease with `beside` set to the key, or finalize the upgrade: quorate upgrade finalize",
-            ));
-        }
+    /// `INVALID_ARGUMENT` for the revision of no shard.
+    pub fn check_sharded(&self) -> Result<(), Problem> {
         match self {
             Command::Put { expect: Expect::Revision(revision), .. }
             | Command::Delete { expect: Expect::Revision(revision), .. }
             | Command::Operate { expect: Expect::Revision(revision), .. }
             | Command::Compact { revision, .. }
             | Command::CompactBefore { revision, .. } => check_revision(*revision),
-            command => command.txn().map_or(Ok(()), |txn| txn.check_sharded(sharding, spans_shards)),
+            command => command.txn().map_or(Ok(()), Txn::check_sharded),
         }
     }
 }
@@ -109,9 +98,9 @@ impl Query {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`.
-    pub fn check_sharded(&self, sharding: Sharding, spans_shards: bool) -> Result<(), Problem> {
+    pub fn check_sharded(&self) -> Result<(), Problem> {
         match self {
-            Query::Txn(txn) => txn.check_sharded(sharding, spans_shards),
+            Query::Txn(txn) => txn.check_sharded(),
             Query::At { revision, .. } => check_revision(*revision),
             _ => Ok(()),
         }
@@ -204,23 +193,15 @@ pub fn holders_in(message: &str) -> Option<Vec<NodeId>> {
 }
 
 impl Txn {
-    fn check_sharded(&self, sharding: Sharding, spans_shards: bool) -> Result<(), Problem> {
-        let check_range = |range: &KeyRange| match spans_shards || range.is_one_key() {
-            true => Ok(()),
-            false => Err(not_of_one(range, sharding.shards, A_TXN)),
-        };
+    fn check_sharded(&self) -> Result<(), Problem> {
         for compare in &self.compares {
-            if let Keys::Range(range) = &compare.keys {
-                check_range(range)?;
-            }
             if let Target::ModRevision(revision) | Target::CreateRevision(revision) = compare.target {
                 check_revision(revision)?;
             }
         }
         self.then.iter().chain(&self.otherwise).try_for_each(|op| match op {
-            TxnOp::Range { range, at, .. } => check_range(range).and(at.map_or(Ok(()), check_revision)),
-            TxnOp::Delete { keys: Keys::Range(range), .. } => check_range(range),
-            TxnOp::Txn(nested) => nested.check_sharded(sharding, spans_shards),
+            TxnOp::Range { at, .. } => at.map_or(Ok(()), check_revision),
+            TxnOp::Txn(nested) => nested.check_sharded(),
             _ => Ok(()),
         })
     }

@@ -36,8 +36,6 @@ pub struct Jump {
     pub by: u64,
     /// The number that these offsets and IDs reach at least.
     pub floor: u64,
-    /// Whether the cluster has [`types::Feature::RecoveryGaps`].
-    pub records_gaps: bool,
     /// See [`crate::Terms::ids_from`].
     pub ids_from: u64,
     /// The time, in milliseconds since the Unix epoch.
@@ -63,10 +61,7 @@ pub fn jump(
     unproven: &[Entry],
 ) -> Result<(), ApplyError> {
     let proven = rows.state(group);
-    let mut gaps = jump
-        .has_streams
-        .then(|| Gaps::new(&*rows, group, jump.by, jump.floor, jump.records_gaps))
-        .transpose()?;
+    let mut gaps = jump.has_streams.then(|| Gaps::new(&*rows, group, jump.by, jump.floor)).transpose()?;
     let Unproven { leases, keys_across } = apply_unproven(rows, group, unproven, &mut gaps)?;
     let (mut state, LogPosition { index, term }) = (rows.state(group), jump.position);
     assert!(

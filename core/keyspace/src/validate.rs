@@ -13,8 +13,7 @@ use values::Operation;
 
 use crate::command::{Command, Expect, KeyRange, Query};
 use crate::counts::COUNT_UNLIMITED;
-use crate::lease::{LeaseCommand, LeaseQuery, validate_leased, validate_lock_name};
-use crate::program::{Change, exceeds_command};
+use crate::lease::{LeaseCommand, validate_leased, validate_lock_name};
 use crate::redis_only::refuse_notice;
 
 /// Longest bound of a range, in bytes. It is one byte longer than a key, so that `key + 0x00`, the first possible
@@ -92,82 +91,20 @@ impl Command {
     /// it be written to a log.
     pub fn cluster_version(&self) -> u32 {
         let feature = match self {
-            Command::Txn(txn) => return txn.cluster_version(),
-            Command::Operate { operations, .. } if operations.iter().any(Operation::is_of_restore) => {
-                Feature::CompleteRestores
-            }
-            Command::Operate { operations, .. } if Operation::are_new(operations) => Feature::LargeCommands,
             Command::Lease(LeaseCommand::Grant { owner: Some(_), .. }) => Feature::LeaseOwners,
             Command::Restore { restore: crate::Restore::Leases(leases), .. }
                 if leases.iter().any(|lease| lease.owner.is_some()) =>
             {
                 Feature::LeaseOwners
             }
-            Command::Lease(LeaseCommand::GrantToKeys { .. }) => Feature::LargeCommands,
-            Command::Lease(LeaseCommand::Enter { leaves_gap: true, .. }) => Feature::TokenGaps,
-            Command::Lease(LeaseCommand::RevokeWithin { .. }) => Feature::RevokeWithin,
-            Command::Program(entry) if entry.changes.iter().any(Change::has_expiring_fields) => {
-                Feature::FieldExpiry
-            }
-            Command::Program(entry) if entry.changes.iter().any(Change::is_of_long_string) => {
-                Feature::LongStrings
-            }
-            Command::Program(entry) if entry.changes.len() > types::limits::OLD_PROGRAM_CHANGES_MAX => {
-                Feature::LargePrograms
-            }
-            Command::Program(_) => Feature::RedisPrograms,
-            Command::Step { .. } | Command::Lease(LeaseCommand::Guest(_)) => Feature::AcrossShards,
-            Command::Restore {
-                restore:
-                    crate::Restore::Pass(_)
-                    | crate::Restore::Freeze { step: crate::restore::FreezeStep::Resume, .. },
-                ..
-            } => Feature::LiveReshard,
-            Command::Restore { restore: crate::Restore::Keys(keys), .. }
-                if keys.iter().any(|key| key.fields.is_some()) =>
-            {
-                Feature::FieldExpiry
-            }
-            Command::Restore { restore: crate::Restore::Keys(keys), .. }
-                if keys.iter().any(|key| key.collection.is_some() && exceeds_command(&key.row.row.value)) =>
-            {
-                Feature::LongStrings
-            }
-            Command::Restore { restore: crate::Restore::Pages(pages), .. }
-                if pages.iter().any(|restored| restored.page.number >= crate::program::FIRST_PART_PAGE) =>
-            {
-                Feature::LargeValues
-            }
-            Command::Restore { restore: crate::Restore::Pages(_) | crate::Restore::Keys(_), .. }
-            | Command::ReclaimPages { .. } => Feature::Pages,
-            Command::CompactBefore { .. } => Feature::CompactBefore,
-            Command::Rewind(rewind) if rewind.restores_deadlines => Feature::RewindDeadlines,
-            Command::Rewind(_) => Feature::Rewind,
-            Command::Restore {
-                restore:
-                    crate::Restore::MergedOnce(_) | crate::Restore::LeaseFloor(_) | crate::Restore::Freeze { .. },
-                ..
-            } => Feature::Reshard,
             Command::Restore { restore: crate::Restore::SkipTo(_), .. } => Feature::SkippedRevisions,
-            Command::Restore { restore: crate::Restore::Begin { replaces: true, .. }, .. } => {
-                Feature::IdempotencyTime
-            }
-            Command::Provisional(crate::provisional::ProvisionalCommand::Restore {
-                step: crate::provisional::RestoreStep::SkipNumbers,
-                ..
-            }) => Feature::RestoredHoldings,
-            Command::Provisional(crate::provisional::ProvisionalCommand::Restore { .. })
-            | Command::Restore { restore: crate::Restore::Superseded(_), .. } => Feature::CompleteRestores,
             Command::Provisional(crate::provisional::ProvisionalCommand::Decide {
                 if_revision: Some(_),
                 ..
             }) => Feature::ReviewedChanges,
-            Command::Provisional(_) => Feature::Degrade,
             Command::Stream(command) => return command.cluster_version(),
-            Command::StreamTxn { txn, streams } => {
-                return txn.cluster_version().max(streams.cluster_version());
-            }
-            _ => return versions::FIRST,
+            Command::StreamTxn { streams, .. } => return streams.cluster_version(),
+            _ => return versions::FLOOR,
         };
         feature.since()
     }
@@ -177,21 +114,9 @@ impl Query {
     /// The first cluster version whose releases all accept the query when another node forwards it.
     pub fn cluster_version(&self) -> u32 {
         match self {
-            Query::Range { descending: true, .. } => Feature::DescendingLists.since(),
-            Query::Txn(txn) if txn.has_function_compares() => Feature::FunctionCommits.since(),
-            Query::Txn(txn) if txn.compares_numbers() => Feature::NumberCompares.since(),
-            Query::Txn(txn) if txn.is_deep() => Feature::DeepTransactions.since(),
-            Query::Count { limit: COUNT_UNLIMITED, .. } => Feature::UnlimitedCounts.since(),
-            Query::Rewind(crate::rewind::RewindQuery::Differences { restores_deadlines: true, .. }) => {
-                Feature::RewindDeadlines.since()
-            }
-            Query::Rewind(_) => Feature::Rewind.since(),
-            Query::Lease(LeaseQuery::ShowGuest { .. } | LeaseQuery::Find { .. }) => {
-                Feature::AcrossShards.since()
-            }
             Query::At { query, .. } => query.cluster_version(),
             Query::Stream(query) => query.cluster_version(),
-            _ => versions::FIRST,
+            _ => versions::FLOOR,
         }
     }
 

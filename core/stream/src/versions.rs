@@ -1,14 +1,13 @@
-//! The parts of streams that need a newer cluster version than the first with streams.
+//! The sets of rules of stored entries, and the parts of streams that need a cluster version above the floor.
 
-use types::{ClusterVersion, Feature};
+use types::{ClusterVersion, Feature, versions};
 
 use crate::{
-    Change, Command, Contract, DelayedChange, Dispatch, GroupSummary, JobChange, JobQuery, JobState,
-    MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, PartitionAction, Query, RestoreStep, TxnPart, TxnStep,
-    encoded_bytes,
+    Change, Command, Contract, DelayedChange, Dispatch, JobChange, JobQuery, JobState, MAX_COMPACTION_LAG,
+    MIN_COMPACTION_LAG, PartitionAction, Query, RestoreStep, TxnPart, TxnStep,
     limits::{
-        BATCH_BYTES_MAX, COMMAND_BYTES_MAX, LARGE_BATCH_BYTES_MAX, OPEN_TRANSACTIONS_MAX, PARTITIONS_MAX,
-        RESTORE_BYTES_MAX, STREAMS_MAX, TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX, YEAR_S,
+        BATCH_BYTES_MAX, LARGE_BATCH_BYTES_MAX, OPEN_TRANSACTIONS_MAX, PARTITIONS_MAX, STREAMS_MAX,
+        TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX, YEAR_S,
     },
 };
 
@@ -60,18 +59,17 @@ pub struct RuleLimits {
 impl RuleSet {
     /// The rules for the new entries of a cluster at this version.
     pub fn of_cluster(version: u32) -> RuleSet {
-        if version.has(Feature::SixthStreamRules) {
-            RuleSet::Sixth
-        } else if version.has(Feature::Schedules) {
-            RuleSet::Fifth
-        } else if version.has(Feature::FourthStreamRules) {
-            RuleSet::Fourth
-        } else if version.has(Feature::ThirdStreamRules) {
-            RuleSet::Third
-        } else if version.has(Feature::SecondStreamRules) {
-            RuleSet::Second
-        } else {
-            RuleSet::First
+        if version.has(Feature::SixthStreamRules) { RuleSet::Sixth } else { RuleSet::Fifth }
+    }
+
+    /// The rules of the entries on an old disk, which has recorded this version.
+    pub fn of_recorded(version: u32) -> RuleSet {
+        match version {
+            ..7 => RuleSet::First,
+            7..10 => RuleSet::Second,
+            10 => RuleSet::Third,
+            11 => RuleSet::Fourth,
+            _ => RuleSet::of_cluster(version),
         }
     }
 
@@ -161,7 +159,6 @@ impl Command {
             {
                 Feature::SixthStreamRules.since()
             }
-            Change::Jobs { .. } => Feature::SharedGroups.since(),
             Change::Declare { .. } | Change::Reclaim { .. } => Feature::Queues.since(),
             Change::Create { contract, .. } | Change::Alter { contract, .. }
                 if contract.has_groups_without_consumed() =>
@@ -174,62 +171,7 @@ impl Command {
             } if stream.contract.has_groups_without_consumed() => Feature::Queues.since(),
             Change::Restore { step: RestoreStep::FinishWithGaps, .. } => Feature::RestoreGaps.since(),
             Change::Restore { step: RestoreStep::AllDelayed(_), .. } => Feature::AllDelayedRecords.since(),
-            Change::Restore { step: RestoreStep::Named(_), .. } => Feature::Schedules.since(),
-            Change::Restore { step: RestoreStep::Delayed(records), .. }
-                if records.iter().any(|record| !record.id.is_empty()) =>
-            {
-                Feature::Schedules.since()
-            }
-            Change::StoreGroup { summary, .. } if summary.is_shared() => Feature::SharedGroups.since(),
-            Change::Restore { step: RestoreStep::Groups(records), .. }
-                if records
-                    .iter()
-                    .any(|group| GroupSummary::names_shared(&group.kind, &group.protocol_type)) =>
-            {
-                Feature::SharedGroups.since()
-            }
-            Change::Restore { step: RestoreStep::Offsets(records), .. }
-                if records.iter().any(|record| record.queue.is_some()) =>
-            {
-                Feature::SharedGroups.since()
-            }
-            Change::Restore { step: RestoreStep::Partitions(records), .. }
-                if records.iter().any(|record| !record.gaps.is_empty()) =>
-            {
-                Feature::RecoveryGaps.since()
-            }
-            Change::Produce { .. } | Change::Rewrite { .. } if encoded_bytes(self) > COMMAND_BYTES_MAX => {
-                Feature::FourthStreamRules.since()
-            }
-            Change::Restore { .. } if encoded_bytes(self) > RESTORE_BYTES_MAX => {
-                Feature::FourthStreamRules.since()
-            }
-            Change::Create { contract, .. } | Change::Alter { contract, .. }
-                if contract.setting_of_second_rules().is_some() =>
-            {
-                Feature::SecondStreamRules.since()
-            }
-            Change::CommitAhead { .. } | Change::StageAhead { .. } => Feature::OffsetsAhead.since(),
-            Change::AppendRouted { .. }
-            | Change::Copy { .. }
-            | Change::Copied { .. }
-            | Change::NoteStarts { .. } => Feature::SpreadStreams.since(),
-            Change::NoteEnds { .. }
-            | Change::Recall { .. }
-            | Change::Enlist { .. }
-            | Change::Admit(_)
-            | Change::Mark(_) => Feature::ThirdStreamRules.since(),
-            Change::Restore { step: RestoreStep::KeptStream(_), .. } => Feature::Reshard.since(),
-            Change::InitTransactions { timeout_ms, .. }
-                if *timeout_ms > RuleSet::Second.limits().transaction_ms =>
-            {
-                Feature::KafkaLimits.since()
-            }
-            Change::SetDefaults { .. } | Change::Restore { step: RestoreStep::Defaults(_), .. } => {
-                Feature::KafkaLimits.since()
-            }
-            Change::Restore { .. } => Feature::CompleteRestores.since(),
-            _ => Feature::Streams.since(),
+            _ => versions::FLOOR,
         }
     }
 }
@@ -269,25 +211,7 @@ impl TxnPart {
         }) {
             return Feature::Queues.since();
         }
-        let is_delayed = |step: &TxnStep| {
-            step.delayed().is_some()
-                || matches!(step.action(), Some(PartitionAction::Dispatch(_) | PartitionAction::AppendDue(_)))
-        };
-        if self.steps().any(is_delayed) {
-            return Feature::Schedules.since();
-        }
-        let has_job = |step: &TxnStep| {
-            matches!(step, TxnStep::Ack { .. } | TxnStep::Cancel { .. })
-                || matches!(step.action(), Some(PartitionAction::FinishDying { .. }))
-        };
-        if self.steps().any(has_job) {
-            return Feature::SharedGroups.since();
-        }
-        if self.is_routed() {
-            return Feature::ThirdStreamRules.since();
-        }
-        let has_id = self.steps().any(|step| matches!(step, TxnStep::CommitPolled { .. }));
-        if has_id { Feature::CommitStreamIds.since() } else { Feature::Streams.since() }
+        versions::FLOOR
     }
 }
 
@@ -295,31 +219,12 @@ impl Query {
     /// The first cluster version whose releases can all answer the query.
     pub fn cluster_version(&self) -> u32 {
         match self {
-            Query::SegmentAge { .. }
-            | Query::Transactions { .. }
-            | Query::Transaction { .. }
-            | Query::Producers { .. } => Feature::StreamInspection.since(),
-            Query::Bounds { .. }
-            | Query::Names { .. }
-            | Query::Backlogs { .. }
-            | Query::OfferWithin { .. }
-            | Query::Copies { .. }
-            | Query::RestoredId { .. } => Feature::SpreadStreams.since(),
-            Query::Admitted { .. } | Query::Stranded => Feature::ThirdStreamRules.since(),
-            Query::Changes { .. } | Query::Overview => Feature::KafkaLimits.since(),
-            Query::Restored { .. } => Feature::CompleteRestores.since(),
             Query::Jobs { query: JobQuery::Spans { state: JobState::Dead, .. }, .. } => {
                 Feature::SixthStreamRules.since()
             }
             Query::Jobs { query: JobQuery::Full { .. }, .. } => Feature::Queues.since(),
-            Query::Jobs { .. } | Query::Unread { .. } | Query::Exhausted { .. } => {
-                Feature::SharedGroups.since()
-            }
-            Query::Delayed { .. } | Query::DelayedStreams { .. } => Feature::Schedules.since(),
             Query::Retained { .. } | Query::Unfinished { .. } => Feature::Queues.since(),
-            Query::Clock => Feature::LiveReshard.since(),
-            Query::EndsInGap { .. } => Feature::RecoveryGaps.since(),
-            _ => Feature::Streams.since(),
+            _ => versions::FLOOR,
         }
     }
 }

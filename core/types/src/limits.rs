@@ -22,14 +22,13 @@ pub const TXN_LIST_MAX: usize = 1_024;
 pub const TXN_ELEMENTS_MAX: usize = 4_096;
 /// Most compares and operations of one transaction below cluster version 2, including nested ones.
 pub const TXN_PARTS_MAX: usize = 512;
-/// Deepest nesting of a transaction of the HTTP API, including the outermost level. Below cluster version 7 it is the
-/// limit of all transactions.
+/// Deepest nesting of a transaction of the HTTP API, including the outermost level.
 pub const TXN_DEPTH_MAX: usize = 4;
 /// Largest size of keys, values and bounds in one transaction, in bytes. A transaction is one log entry, which must
 /// fit into a segment and a peer frame together with others.
 pub const TXN_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most keys that one transaction compares in ranges, lists or counts. It bounds the time to apply the transaction.
-/// Without [`crate::Feature::RaisedLimits`], deleted keys count too.
+/// Under the limits of the first release, deleted keys count too.
 pub const TXN_KEYS_MAX: u64 = 100_000;
 /// Most keys that one transaction deletes in ranges. Each takes about 850 bytes of every replica's memory until the
 /// next checkpoint (`docs/internals/figures.md`).
@@ -39,7 +38,7 @@ pub const TXN_DELETED_KEY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Most bytes of keys and values that one transaction reads, for its results or its compares. The response must fit
 /// into a peer frame.
 pub const TXN_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Most bytes of values that one transaction replaces or deletes without [`crate::Feature::RaisedLimits`].
+/// Most bytes of values that one transaction replaces or deletes under the limits of the first release.
 pub const OLD_TXN_SUPERSEDED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// Most unfinished parts of transactions across shards in one shard. Further transactions are rejected with `OVERLOADED`.
 pub const PARTS_MAX: usize = 4_096;
@@ -47,8 +46,6 @@ pub const PARTS_MAX: usize = 4_096;
 pub const PARTS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most changes of keys and pages in the log entry of one Redis program. More would not fit into the entry.
 pub const PROGRAM_CHANGES_MAX: usize = 500_000;
-/// The same limit without [`crate::Feature::LargePrograms`].
-pub const OLD_PROGRAM_CHANGES_MAX: usize = 100_000;
 /// Largest Redis program, and its largest log entry, in bytes. The rest of a peer frame is for the other fields.
 pub const PROGRAM_BYTES_MAX: usize = REDIS_VALUE_BYTES_MAX + 768 * 1024;
 const _: () = assert!(PROGRAM_BYTES_MAX < FRAME_BYTES_MAX);
@@ -77,12 +74,12 @@ pub const LEASE_TTL_MS_MAX: u64 = 9_000_000_000 * 1_000;
 /// Most leases of a group. Their leader keeps their times in memory, about 100 bytes for each. A new leader first
 /// reads them, some in each poll ([`crate::Limits::leases_per_poll`]).
 pub const LEASES_MAX: u64 = 2_000_000;
-/// The same limit without [`crate::Feature::RaisedLimits`].
+/// The same limit in the first release, whose entries keep their effects.
 pub const OLD_LEASES_MAX: u64 = 262_144;
 /// Most keys of one lease in one shard. One entry removes them all, however full the disk is.
 pub const LEASE_KEYS_MAX: u64 = 100_000;
 /// Most leased keys that the event loop removes at once, in a tenth of a second. It limits the lease of a key's expiry,
-/// and every lease without [`crate::Feature::RaisedLimits`].
+/// and every lease under the limits of the first release.
 pub const SMALL_LEASE_KEYS_MAX: u64 = 16_384;
 /// Longest key that may be bound to a lease, in bytes, since records repeat it after a prefix.
 pub const LEASED_KEY_BYTES_MAX: usize = 4_000;

@@ -3,7 +3,7 @@
 use types::{
     ErrorCode, Problem, Reason,
     clock::Dot,
-    limits::{LEASE_TTL_MS_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX},
+    limits::{LEASE_TTL_MS_MAX, VALUE_BYTES_MAX},
     phrases::IDEMPOTENCY_KEY,
 };
 
@@ -16,8 +16,6 @@ use crate::{
 
 /// Most operations on one key at once. Each changes at least one member, or the whole value.
 pub const OPERATIONS_MAX: usize = MEMBERS_MAX;
-/// The same limit before cluster version 2.
-const OLD_OPERATIONS_MAX: usize = TXN_OPS_MAX;
 
 /// A change of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -252,17 +250,6 @@ impl Operation {
             Operation::Within { field, operation } => field.len().max(operation.longest_name()),
             Operation::Score { member, .. } | Operation::AddScore { member, .. } => member.len(),
         }
-    }
-
-    /// Whether releases before cluster version 2 cannot decode some of these operations.
-    pub fn are_new(operations: &[Operation]) -> bool {
-        let is_new = |operation: &Operation| {
-            matches!(
-                operation,
-                Operation::SetField { .. } | Operation::AddToField { .. } | Operation::ExpireAt { .. }
-            )
-        };
-        operations.len() > OLD_OPERATIONS_MAX || operations.iter().any(is_new)
     }
 
     /// Checks the limits of the operations of one request.

@@ -3,7 +3,7 @@
 use access::{
     Action, Actor, Binding, Change, Credential, IssuerSettings, Limits, Policy, Record, Subject, UserEdit,
 };
-use types::{ErrorCode, Feature};
+use types::ErrorCode;
 
 use crate::{as_root, as_user, edit, grant, two_teams, whole};
 
@@ -87,12 +87,10 @@ fn only_a_record_with_issuers_has_the_second_format() {
         b"\x01\x01\x01k",
         b"\x01\x02\x04root\x01\x01n\x01v\0\0\0",
     ];
-    let version = Feature::Issuers.since();
-    assert_eq!(record.encode_for(version).unwrap(), parts.concat());
+    assert_eq!(record.encode().unwrap(), parts.concat());
     assert_eq!(Record::decode(&parts.concat()).as_ref(), Ok(&record));
-    assert_eq!(record.encode_for(version - 1).unwrap_err().code, ErrorCode::UnsupportedVersion);
     as_root(&mut record, &[Change::RemoveIssuer("i".into())]).unwrap();
-    assert_eq!(record.encode_for(version - 1).unwrap()[0], 1);
+    assert_eq!(record.encode().unwrap()[0], 1);
 }
 
 #[test]
@@ -106,11 +104,9 @@ fn only_a_record_with_a_discovery_url_has_the_third_format() {
     assert_eq!(as_root(&mut record, &set(fixed)).unwrap_err().code, ErrorCode::InvalidArgument);
     as_root(&mut record, &set(inner)).unwrap();
     let third = |name: u8| [&[3], &second[1..], &[1, 1, name, 1, b'd']].concat();
-    let version = Feature::DiscoveryUrls.since();
-    assert_eq!(record.encode_for(version).unwrap(), third(b'i'));
+    assert_eq!(record.encode().unwrap(), third(b'i'));
     assert_eq!(Record::decode(&third(b'i')).as_ref(), Ok(&record));
     assert_eq!(Record::decode(&third(b'j')).unwrap_err().code, ErrorCode::Corrupt);
-    assert_eq!(record.encode_for(version - 1).unwrap_err().code, ErrorCode::UnsupportedVersion);
     as_root(&mut record, &set(plain)).unwrap();
-    assert_eq!(record.encode_for(version - 1).unwrap(), second);
+    assert_eq!(record.encode().unwrap(), second);
 }

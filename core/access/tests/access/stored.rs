@@ -1,8 +1,8 @@
 //! The stored form of the record, its limits, and the import.
 
-use access::{Action, Credential, Policy, Record, Role, USERS_MAX, User};
+use access::{Action, Credential, Policy, Record, USERS_MAX, User};
 use proptest::{collection::vec, prelude::*, sample::Index};
-use types::{ErrorCode, versions::RELEASES};
+use types::ErrorCode;
 
 use crate::{add_user, as_root, as_user, grant, password, secret, two_teams, whole};
 
@@ -26,23 +26,9 @@ fn the_format_is_stable() {
 }
 
 #[test]
-fn no_action_is_stored_below_its_version() {
-    assert_eq!(Record::default().encode_for(6).unwrap_err().code, ErrorCode::UnsupportedVersion);
-    for action in Action::ALL {
-        let role = Role { grants: [whole(action, "k")].into(), ..Role::default() };
-        let record = Record { roles: [("r".to_owned(), role)].into(), ..Record::default() };
-        assert_eq!(record.encode_for(action.since()).unwrap(), record.encode().unwrap());
-        let refusal = record.encode_for(action.since() - 1).unwrap_err();
-        assert!(refusal.code == ErrorCode::UnsupportedVersion && refusal.retry_safe());
-        assert!(refusal.message.contains(&format!("a grant of {action} needs")), "{refusal:?}");
-    }
-}
-
-#[test]
 fn released_versions_keep_their_actions() {
-    let released =
-        Action::ALL.into_iter().filter(|action| action.since() <= RELEASES.last().unwrap().version);
-    let stored: Vec<String> = released.map(|action| format!("{} {action}", action as u8)).collect();
+    let stored: Vec<String> =
+        Action::ALL.into_iter().map(|action| format!("{} {action}", action as u8)).collect();
     let known = "0 read, 1 write, 2 manage, 3 admin, 4 monitor, 5 audit, 6 operate, 7 backup, 8 describe, \
                  9 create, 10 delete, 11 alter, 12 describe-configs, 13 alter-configs, 14 all";
     assert_eq!(stored.join(", "), known, "a new action comes last, and needs a new cluster version");

@@ -17,7 +17,7 @@ mod spans;
 use std::sync::{Mutex, PoisonError};
 
 use storage::{ReadRows, StoreError};
-use types::{ClusterVersion, Feature, GroupId, limits::COUNT_KEYS_MAX};
+use types::{GroupId, limits::COUNT_KEYS_MAX};
 
 use crate::command::{KeyRange, Query, QueryAnswer};
 use crate::history;
@@ -31,11 +31,6 @@ pub const COUNT_UNLIMITED: u32 = u32::MAX;
 const SPAN_KEYS: u64 = 512;
 /// Most events that a count at a recent revision examines, which takes about a millisecond.
 const RECENT_EVENTS_MAX: u64 = 4_096;
-
-/// The highest `limit` of a [`Query::Count`] that all nodes accept at this cluster version.
-pub fn count_limit(cluster_version: u32) -> u32 {
-    if cluster_version.has(Feature::UnlimitedCounts) { COUNT_UNLIMITED } else { COUNT_KEYS_MAX }
-}
 
 /// The known counts of one replica. They must be replaced when a snapshot replaces the replica's rows.
 #[derive(Debug)]

@@ -37,14 +37,12 @@ pub use whole::{MARK, assemble, put_member};
 pub(crate) use writer::{KeptParts, drop_records, keep_record, reclaim, set_deadline};
 
 use bytes::Bytes;
-use types::{LeaseId, NodeId, limits::REDIS_VALUE_BYTES_MAX};
-
-use crate::RedisOnly;
+use types::{LeaseId, NodeId};
 
 /// Most pages that a leader removes with one [`crate::Command::ReclaimPages`].
 pub const RECLAIM_PAGES_MAX: u32 = 1_024;
 
-/// The lowest number of a page that holds a part of a value of [`types::Feature::LargeValues`].
+/// The lowest number of a page that holds a part of a value that is too long for one page.
 pub const FIRST_PART_PAGE: u64 = 1 << 62;
 
 /// The letter in the head of a hash that has expiring fields. The history has no other trace of them.
@@ -172,29 +170,6 @@ pub enum Change {
     Note(Bytes),
     /// Gives pages to a string. It precedes the entry's changes of these pages. Written from cluster version 12 on.
     SplitString(StringSplit),
-}
-
-impl Change {
-    pub(crate) fn has_expiring_fields(&self) -> bool {
-        matches!(self, Change::Put { record: KeyRecord { fields: Some(_), .. }, .. })
-    }
-
-    /// Whether the change needs [`types::Feature::LongStrings`].
-    pub(crate) fn is_of_long_string(&self) -> bool {
-        match self {
-            Change::SplitString(_) => true,
-            Change::Journal(append) => append.at == 0 && strings::overwrites_in(&append.bytes).is_some(),
-            Change::Put { value: Some(value), record, .. } => {
-                record.collection.is_some() && exceeds_command(value)
-            }
-            _ => false,
-        }
-    }
-}
-
-/// Whether a head is that of a string which is longer than a command can write.
-pub(crate) fn exceeds_command(head: &[u8]) -> bool {
-    RedisOnly::of(head).is_some_and(|head| head.is_string() && head.count > REDIS_VALUE_BYTES_MAX as u64)
 }
 
 /// The forwarded request that an entry answers.

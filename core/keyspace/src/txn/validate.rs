@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 
 use types::{
-    Feature, Problem,
+    Problem,
     limits::{
         LEASE_TTL_MS_MAX, TXN_BYTES_MAX, TXN_DEPTH_MAX, TXN_ELEMENTS_MAX, TXN_KEYS_MAX, TXN_LIST_MAX,
-        TXN_PARTS_MAX, VALUE_BYTES_MAX,
+        VALUE_BYTES_MAX,
     },
-    versions,
 };
 
 use super::{Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp};
@@ -57,54 +56,10 @@ impl Txn {
         Ok(())
     }
 
-    /// The first cluster version whose releases can all read the transaction in a log.
-    pub(crate) fn cluster_version(&self) -> u32 {
-        fn parts(txn: &Txn) -> usize {
-            txn.compares.len() + txn.then.len() + txn.otherwise.len() + txn.nested().map(parts).sum::<usize>()
-        }
-        match self {
-            txn if txn.has_function_compares() => Feature::FunctionCommits.since(),
-            txn if txn.keeps_expiries() => Feature::KeyExpiry.since(),
-            txn if txn.sets_deadlines() => Feature::PutTtl.since(),
-            txn if txn.compares_numbers() => Feature::NumberCompares.since(),
-            txn if txn.is_deep() => Feature::DeepTransactions.since(),
-            txn if parts(txn) > TXN_PARTS_MAX => Feature::LargeCommands.since(),
-            _ => versions::FIRST,
-        }
-    }
-
     /// Whether any level has a put with [`PutLease::Ttl`]. Its entry then needs the leader's clocks.
     pub fn sets_deadlines(&self) -> bool {
         let has_ttl = |op: &TxnOp| matches!(op, TxnOp::Put { lease: PutLease::Ttl(_), .. });
         self.then.iter().chain(&self.otherwise).any(has_ttl) || self.nested().any(Txn::sets_deadlines)
-    }
-
-    /// Whether any level has a put with [`PutLease::KeepIfAny`].
-    fn keeps_expiries(&self) -> bool {
-        let keeps = |op: &TxnOp| matches!(op, TxnOp::Put { lease: PutLease::KeepIfAny, .. });
-        self.then.iter().chain(&self.otherwise).any(keeps) || self.nested().any(Txn::keeps_expiries)
-    }
-
-    /// Whether any level has a compare of [`Feature::FunctionCommits`].
-    pub(crate) fn has_function_compares(&self) -> bool {
-        self.compares
-            .iter()
-            .any(|compare| matches!(compare.target, Target::Digest(_) | Target::UnusedIdempotencyKey))
-            || self.nested().any(Txn::has_function_compares)
-    }
-
-    /// Whether any level has a compare with [`Target::Number`].
-    pub(crate) fn compares_numbers(&self) -> bool {
-        self.compares.iter().any(|compare| matches!(compare.target, Target::Number(_)))
-            || self.nested().any(Txn::compares_numbers)
-    }
-
-    /// Whether it has more levels than releases before cluster version 7 accept.
-    pub(crate) fn is_deep(&self) -> bool {
-        fn depth(txn: &Txn) -> usize {
-            1 + txn.nested().map(depth).max().unwrap_or(0)
-        }
-        depth(self) > TXN_DEPTH_MAX
     }
 
     /// The transactions of the next level, in both branches.

@@ -256,7 +256,6 @@ impl Shard {
             has_streams: true,
             by: 1_000,
             floor: 0,
-            records_gaps: false,
             ids_from: 0,
             wall_ms: self.now.wall_ms,
         };

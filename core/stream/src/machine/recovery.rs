@@ -39,8 +39,6 @@ pub struct Gaps {
     last_id: u64,
     /// First offset of each partition's gap; the highest number for a partition of another shard.
     starts: BTreeMap<Place, u64>,
-    /// Whether the cluster's version allows the rows of [gaps](super::gaps).
-    is_recorded: bool,
 }
 
 impl Gaps {
@@ -48,15 +46,9 @@ impl Gaps {
     ///
     /// # Errors
     /// If the rows cannot be read.
-    pub fn new(
-        rows: &dyn ReadRows,
-        group: GroupId,
-        by: u64,
-        floor: u64,
-        is_recorded: bool,
-    ) -> Result<Gaps, StoreError> {
+    pub fn new(rows: &dyn ReadRows, group: GroupId, by: u64, floor: u64) -> Result<Gaps, StoreError> {
         let last_id = Rows::new(rows, group).get(&key::head())?.map_or(0, |head| head.last_id);
-        Ok(Gaps { by, floor, last_id, starts: BTreeMap::new(), is_recorded })
+        Ok(Gaps { by, floor, last_id, starts: BTreeMap::new() })
     }
 
     /// An offset or an ID after the jump.
@@ -86,12 +78,7 @@ impl Gaps {
                 }
                 let mut log = split(rows.log(place))?.map_err(|refusal| unrecoverable(group, &refusal))?;
                 self.starts.insert(place, log.end);
-                if self.is_recorded {
-                    rows.put(
-                        key::open_gap(place),
-                        &Gap { start: log.end, end: self.end_of(log.end), marker: 0 },
-                    );
-                }
+                rows.put(key::open_gap(place), &Gap { start: log.end, end: self.end_of(log.end), marker: 0 });
                 log.end = self.end_of(log.end);
                 rows.put(key::log(place), &log);
             }
@@ -205,7 +192,7 @@ impl<'a> Machine<'a> {
                     continue;
                 }
                 let mut log = self.rows.log((stream.id, partition))?;
-                if let Some(&start) = gaps.starts.get(&log.place).filter(|_| gaps.is_recorded) {
+                if let Some(&start) = gaps.starts.get(&log.place) {
                     self.rows.put(
                         key::gap(log.place, log.end),
                         &Gap { start, end: gaps.end_of(start), marker: log.end },
@@ -219,10 +206,10 @@ impl<'a> Machine<'a> {
         // The markers of the aborted transactions follow the gap, where no offset was assigned before.
         for (_, mut row) in self.rows.take(key::producer(0).onwards(0), usize::MAX)? {
             self.finish_transaction(&mut row, false, true)?;
-            if gaps.is_recorded && !has_bug!(RecoveryForgetsSequences) {
-                self.keep_for_retries(&row);
-            } else {
+            if has_bug!(RecoveryForgetsSequences) {
                 self.forget_producer(row.producer.id)?;
+            } else {
+                self.keep_for_retries(&row);
             }
             let shard = self.rows.shard_row()?;
             if shard.shards > 1 {

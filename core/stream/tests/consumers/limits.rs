@@ -45,13 +45,6 @@ fn one_commit_covers_all_streams_of_a_full_keyspace() {
 }
 
 #[test]
-fn a_long_transaction_needs_the_upgrade() {
-    let init =
-        |timeout_ms| Command::from(Change::InitTransactions { id: "t".into(), timeout_ms, current: None });
-    assert_eq!([900_000, 900_001].map(|ms| init(ms).cluster_version()), [4, 10]);
-}
-
-#[test]
 fn only_the_fifth_rules_keep_a_transactions_records_without_a_key_together() {
     for (rules, are_together) in [(RuleSet::Fourth, false), (RuleSet::Fifth, true)] {
         let (replica, _) = Replica::with(Contract { partitions: 8, ..Contract::default() });

@@ -5,7 +5,6 @@ use stream::batch::{self, BatchError, BatchRules, Codec, InvalidRecord, RecordFa
 use stream::compact::{KEYS_MAX, compact};
 use stream::consume::Streams;
 use stream::*;
-use types::Feature;
 
 use crate::replica::{Replica, at, done, record};
 
@@ -101,19 +100,7 @@ fn retention_empties_an_idle_partition_whose_segment_may_stay_open_for_longer() 
 }
 
 #[test]
-fn only_contracts_that_an_earlier_release_would_break_need_the_seventh_version() {
-    let version = |contract: Contract| {
-        Command::from(Change::Create { stream: "s".into(), contract: contract.into() }).cluster_version()
-    };
-    let defaults =
-        [(MIN_COMPACTION_LAG, "0"), (MAX_COMPACTION_LAG, "9223372036854775807"), ("flush.ms", "1")];
-    assert_eq!(version(compacted(1, &defaults)), Feature::Streams.since());
-    assert_eq!(version(compacted(1, &[(MIN_COMPACTION_LAG, "1")])), Feature::SecondStreamRules.since());
-    assert_eq!(version(compacted(1, &[(MAX_COMPACTION_LAG, "1")])), Feature::SecondStreamRules.since());
-    assert_eq!(
-        [Feature::SecondStreamRules.since() - 1, Feature::SecondStreamRules.since()].map(RuleSet::of_cluster),
-        [RuleSet::First, RuleSet::Second]
-    );
+fn a_compaction_lag_must_be_a_number() {
     assert!(compacted(1, &[(MIN_COMPACTION_LAG, "a day")]).validate().is_err());
 }
 

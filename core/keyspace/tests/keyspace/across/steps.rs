@@ -5,7 +5,7 @@ use keyspace::{
     commit::{Age, Step, StepOutcome, StepRefusal, home, is_crossed},
     prefix_range,
 };
-use types::{Sharding, shard::NO_REVISION};
+use types::shard::NO_REVISION;
 
 use super::{Shards, done, group, of_step, put};
 
@@ -30,8 +30,7 @@ fn the_last_written_key_selects_the_home_and_a_tagged_range_has_one_shard() {
     let tagged =
         vec![TxnOp::delete(Keys::Range(prefix_range(b"{cart}/items/"))), TxnOp::put("{cart}/total", "0")];
     assert_eq!(home_of(tagged.clone()), None);
-    assert_eq!(txn(tagged.clone()).shard(shards.sharding), Ok(shards.sharding.shard_of(b"cart")));
-    assert!(txn(tagged).check_sharded(shards.sharding, false).is_err(), "an earlier release would refuse it");
+    assert_eq!(txn(tagged).shard(shards.sharding), Ok(shards.sharding.shard_of(b"cart")));
 }
 
 #[test]
@@ -46,13 +45,7 @@ fn the_revision_of_no_shard_is_refused() {
             Command::Txn(Txn { compares, ..Txn::default() }),
             Command::Delete { key: b"a".into(), expect: Expect::Revision(revision) },
         ] {
-            assert!(
-                command
-                    .check_sharded(Sharding::xxh3(2), true)
-                    .unwrap_err()
-                    .next_step
-                    .contains("mod_revision")
-            );
+            assert!(command.check_sharded().unwrap_err().next_step.contains("mod_revision"));
         }
     }
 }

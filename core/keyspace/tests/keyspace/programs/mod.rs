@@ -290,16 +290,8 @@ fn the_end_of_a_lease_drops_pages_also_in_a_recovery() {
     }
     revoked.run(Command::Lease(LeaseCommand::Revoke { id }));
     let position = LogPosition { index: 100, term: 2 };
-    let ahead = Jump {
-        position,
-        revision: 100,
-        has_streams: false,
-        by: 1,
-        floor: 0,
-        records_gaps: true,
-        ids_from: 0,
-        wall_ms: 0,
-    };
+    let ahead =
+        Jump { position, revision: 100, has_streams: false, by: 1, floor: 0, ids_from: 0, wall_ms: 0 };
     jump(&mut recovered.rows, GROUP, &ahead, &unproven).unwrap();
     for shard in [revoked, recovered] {
         shard.check();
