@@ -60,7 +60,7 @@ impl Side {
         replica.start(&config);
         replica.use_concurrent_rules();
         // So short that values travel in chunks, and are logged in pieces.
-        replica.follow(&Conditions { bytes_max: 128, splits: true, ..Conditions::default() });
+        replica.follow(&Conditions { bytes_max: 128, ..Conditions::default() });
         let mut side = Side { replica, rows, sent: Vec::new() };
         side.settle(0);
         side

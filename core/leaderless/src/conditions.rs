@@ -27,17 +27,15 @@ impl DiskAllowance {
     }
 }
 
-/// State of a replica's node and cluster. The default restricts nothing, and splits nothing.
+/// State of a replica's node and cluster. The default restricts nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conditions {
     /// Room on this replica's disk.
     pub room: DiskAllowance,
     /// Peers that lack room. They reject most changes, so changes are repeated to them less often.
     pub short_peers: Vec<NodeId>,
-    /// Length of the longest record, and of the longest value in a message, in bytes.
+    /// Length of the longest record, and of the longest value in a message, in bytes. Longer ones are split.
     pub bytes_max: usize,
-    /// Whether longer records and anti-entropy responses are split. Allowed from cluster version 7 on.
-    pub splits: bool,
     /// Whether reports name the changes that are not applied yet. Allowed from cluster version 13 on.
     pub reports_pending: bool,
     /// Whether keys may expire by the wall clock.
@@ -52,7 +50,6 @@ impl Default for Conditions {
             room: DiskAllowance::Everything,
             short_peers: Vec::new(),
             bytes_max: usize::MAX,
-            splits: false,
             reports_pending: true,
             trusts_clock: true,
             durable_generation: u64::MAX,

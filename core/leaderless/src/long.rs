@@ -43,7 +43,7 @@ pub struct LongValue {
 impl Conditions {
     /// The length of the chunks into which this many bytes are split; `None` if they stay whole.
     pub(crate) fn chunk_bytes(&self, bytes: usize) -> Option<usize> {
-        (self.splits && bytes > self.bytes_max).then(|| (self.bytes_max / 2).clamp(1, CHUNK_BYTES_MAX))
+        (bytes > self.bytes_max).then(|| (self.bytes_max / 2).clamp(1, CHUNK_BYTES_MAX))
     }
 }
 

@@ -65,7 +65,7 @@ pub(crate) trait RequestPath {
     /// Accepts a request, or refuses it at once.
     fn admit(&mut self, mut submission: Submission) {
         let StepContext { config, directory, cluster_version, router, clock, .. } = self.borrowed();
-        let homed = routing::send_home(config, directory, cluster_version, &mut submission);
+        let homed = routing::send_home(config, directory, &mut submission);
         let Submission { origin, ref request, attempts, .. } = submission;
         clock.observe(request.options.session.hlc());
         if let Err(problem) = router.check(config, directory, cluster_version, request).and(homed) {

@@ -119,7 +119,7 @@ impl Replica {
                 exchange.digests(question, known, &digests, &self.state)
             }
             Message::Leaves { question, known, leaves } => exchange.leaves(question, known, leaves),
-            Message::Chunk { question, position, is_last, bytes } if self.conditions.splits => {
+            Message::Chunk { question, position, is_last, bytes } => {
                 let next = exchange.chunk(now.mono_ms, (question, position), &bytes);
                 if is_last && matches!(next, Ok(NextStep::Ask(_))) {
                     return match Message::decode(&exchange.take_chunks(), self.kind) {

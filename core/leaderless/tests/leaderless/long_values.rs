@@ -57,7 +57,7 @@ fn siblings_world(seed: u64) -> World {
 }
 
 fn long_values_replicate(mut world: World) {
-    world.conditions = Conditions { bytes_max: 4_000, splits: true, ..Conditions::default() };
+    world.conditions = Conditions { bytes_max: 4_000, ..Conditions::default() };
     for at in 0..3 {
         world.crash(at);
         world.start(at);

@@ -19,7 +19,7 @@ pub struct Options {
     pub copies: Option<Copies>,
     /// The only shard that a range or a count reads, or to which a command, query or fetch of streams goes as it is.
     /// With it, a read of leases omits the keys in other shards.
-    /// Other requests ignore it. A count in one of several shards needs [`types::Feature::Slots`].
+    /// Other requests ignore it.
     pub shard: Option<u32>,
     /// Whether a query of streams may have an [answer](stream::Answer::Partial) without the partitions that
     /// stopped shards have or hold. A command with this option is refused instead of waiting for such a partition.

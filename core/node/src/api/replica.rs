@@ -37,7 +37,7 @@ pub struct ChangeRead {
 /// How a [`ChangeRead`] gets a revision that is too long for one answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Paging {
-    /// The page includes it, or fails. Only for clusters without [`types::Feature::WatchParts`].
+    /// The page includes it, or fails. Only a node of 0.7.0 asks so, until it has learned the version.
     Whole,
     /// The page ends before it.
     BeforeLong,

@@ -19,7 +19,7 @@ pub struct WatchRequest {
     pub from: Option<u64>,
     /// Whether events include the previous versions.
     pub prev: bool,
-    /// Whether events are an [outline](history::outline). It needs [`types::Feature::RedisEvents`], and excludes `prev`.
+    /// Whether events are an [outline](history::outline). It excludes `prev`.
     pub outline: bool,
     /// Token of the session: the watch begins once this replica has the state that it names.
     pub session: SessionToken,

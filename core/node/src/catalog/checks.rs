@@ -3,10 +3,9 @@
 use keyspace::Command;
 use storage::{ReadRows, Store};
 use types::{
-    Contract, ErrorCode, Feature, GroupId, Now, Problem, Role, SYSTEM_KEYSPACE,
+    Contract, ErrorCode, GroupId, Now, Problem, Role, SYSTEM_KEYSPACE,
     contract::check_name,
     limits::{GROUPS_MAX, KEYSPACES_MAX, SHARDS_MAX, VOTERS_MAX},
-    versions,
 };
 
 use super::{
@@ -101,10 +100,7 @@ fn refuse_groups(directory: &Directory, shards: u32, unapplied: u64) -> Option<P
 
 /// Why a keyspace cannot be created under this name and contract, in a cluster of this size and version.
 pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32, version: u32) -> Option<Problem> {
-    let checked = match name {
-        SYSTEM_KEYSPACE => versions::require("the audit log", Feature::Users.since(), version),
-        _ => check_name(name),
-    };
+    let checked = if name == SYSTEM_KEYSPACE { Ok(()) } else { check_name(name) };
     // The write that sets the replicas of a balanced keyspace counts its nodes.
     let nodes = if contract.is_placed() { VOTERS_MAX as u32 } else { nodes };
     checked.and_then(|()| contract.admit(nodes, version)).err()

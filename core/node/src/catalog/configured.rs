@@ -23,7 +23,7 @@ impl Catalog {
             return;
         }
         let creation = records::Creation {
-            revisions_from: self.revisions_from_now(clock),
+            revisions_from: super::first_revisions::revisions_from_now(clock),
             version: config.newest_version,
             lineage: None,
         };

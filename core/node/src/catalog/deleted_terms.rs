@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use prost::Message;
 use storage::{ReadRows, StoreError};
 use stream::{Answer, Query};
-use types::{ClusterVersion, ErrorCode, Feature, GroupId, Problem, contract::Replication};
+use types::{ErrorCode, GroupId, Problem, contract::Replication};
 
 use super::{
     facts::{self, Fact, FactOp},
@@ -103,5 +103,5 @@ fn may_have_had_streams(local: &LocalState<'_>, first: GroupId) -> bool {
     let applied_term = local.store.state(first).applied_term;
     let is_current = local.raft.get(first).is_some_and(|own| own.raft().term().max(1) == applied_term);
     let has_none = matches!(stream::answer(local.store, first, &Query::Version), Ok(Ok(Answer::Version(0))));
-    local.cluster_version.has(Feature::Streams) && !(is_current && has_none)
+    !(is_current && has_none)
 }

@@ -3,8 +3,7 @@
 //!
 //! A keyspace's record says when it was created, in microseconds. No keyspace changes a million times a second, so that
 //! number is above every revision of the keyspaces deleted before. The number applies only after the cluster's first
-//! deletion, which a fact of the meta group records. Until then revisions begin at 1. The number and the fact are
-//! written only from cluster version 2 on, since earlier releases would begin at 1 regardless.
+//! deletion, which a fact of the meta group records. Until then revisions begin at 1.
 //!
 //! A reshard, a restore or a recovery can put a keyspace's revisions ahead of the time. The deletion of such a keyspace
 //! records a bound of its revisions in a second fact, and later keyspaces begin no lower.
@@ -19,7 +18,7 @@ use types::{
     contract::{Read, Replication},
 };
 
-use super::{Catalog, facts, meta_link::MetaLink, records};
+use super::{facts, meta_link::MetaLink, records};
 use crate::{
     api::{
         Fatal, Op, Options, Request,
@@ -59,20 +58,17 @@ pub(crate) fn deleted_key() -> Vec<u8> {
     facts::key(DELETED)
 }
 
-impl Catalog {
-    /// The number above which revisions begin in a keyspace that is created now.
-    pub(crate) fn revisions_from_now(&self, clock: &mut NodeClock) -> u64 {
-        if self.cluster_version().has(Feature::FirstRevisions) { clock.rising_ms() * 1_000 } else { 0 }
-    }
+/// The number above which revisions begin in a keyspace that is created now.
+pub(crate) fn revisions_from_now(clock: &mut NodeClock) -> u64 {
+    clock.rising_ms() * 1_000
 }
 
-/// The request that records this cluster's first deletion. `None` if it is already recorded, or the cluster's version
-/// is too old.
+/// The request that records this cluster's first deletion. `None` if it is already recorded.
 pub(super) fn note_deletion(local: &LocalState<'_>) -> Option<Op> {
     // A read error is harmless here: the fact is recorded only once, however often that is requested.
     let noted = local.store.meta(GroupId::META, &deleted_key()).is_ok_and(|noted| noted.is_some());
     let put = FactOp::Put { value: Vec::new(), revision: 0 };
-    (local.cluster_version.has(Feature::FirstRevisions) && !noted).then(|| facts::asked(DELETED, &put))
+    (!noted).then(|| facts::asked(DELETED, &put))
 }
 
 fn bound_in(fact: &Fact) -> u64 {

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 
 use keyspace::{Outcome, TxnOp, TxnOutcome};
 use types::{
-    Contract, ErrorCode, Feature, GroupId, NodeId, Problem, Replica,
+    Contract, ErrorCode, GroupId, NodeId, Problem, Replica,
     contract::{Placement, Replication},
     topology::{ChangeFacts, MoveReason, NodeState, PlacedReplica, ReplicaState, ShardMove, ShardPlacement},
-    versions,
 };
 
 use super::{meta_link::MetaLink, placements, records, refusals::being_resharded, topology, view::MetaView};
@@ -50,14 +49,13 @@ impl Draft {
         Ok(Draft { view, unchanged: Vec::new(), writes: Vec::new() })
     }
 
-    /// Applies the writes, if any, in a cluster of this version. Returns the state after them, or `None` after a
+    /// Applies the writes, if any. Returns the state after them, or `None` after a
     /// conflict. Nothing was written then, so the request may begin again until its deadline fails a step.
-    pub async fn commit(self, meta: &mut MetaLink, version: u32) -> Result<Option<MetaView>, Problem> {
+    pub async fn commit(self, meta: &mut MetaLink) -> Result<Option<MetaView>, Problem> {
         let Draft { mut view, mut unchanged, writes } = self;
         if writes.is_empty() {
             return Ok(Some(view));
         }
-        versions::require("the placer", Feature::Placement.since(), version)?;
         // Each choice of nodes holds only for the topology that was read.
         unchanged.push((topology::KEY.to_vec(), view.topology.revision));
         let outcome = meta.apply(placements::transaction(unchanged, writes)).await?;
@@ -209,7 +207,7 @@ impl PlacingFacts {
             self.admit(&contract, &draft.view)?;
             let shards = placer::first_members(&draft.view.placer_input(&self.placer), &contract);
             draft.put_record(name, 0, records::encode_record(&contract, false, creation, &shards));
-            if let Some(view) = draft.commit(meta, self.version).await? {
+            if let Some(view) = draft.commit(meta).await? {
                 let (name, group) = (name.to_owned(), GroupId::of_keyspace(view.revision));
                 let fixed_replicas = contract.replicas;
                 return Ok(Some(KeyspaceInfo { name, group, version: 1, contract, fixed_replicas }));
@@ -228,7 +226,7 @@ impl PlacingFacts {
             let mut draft = Draft::read(meta).await?;
             self.decide(name, op, &mut draft)?;
             let is_changed = !draft.writes.is_empty();
-            if let Some(view) = draft.commit(meta, self.version).await? {
+            if let Some(view) = draft.commit(meta).await? {
                 let status = placer::status(&view.placer_input(&self.placer));
                 let answer = PlacerAnswer { revision: view.revision, is_changed, status };
                 return Ok(CatalogAnswer::Placer(Box::new(answer)));
@@ -257,7 +255,6 @@ impl PlacingFacts {
                 draft.prefer_leader(name, groups, node)?;
             }
             PlacerOp::LeadIn(ref zones) => {
-                versions::require("a zone for leaders", Feature::Standby.since(), self.version)?;
                 draft.lead_in(name, zones)?;
             }
         }

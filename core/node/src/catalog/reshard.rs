@@ -13,10 +13,9 @@ use keyspace::{
 };
 use storage::{GroupState, ReadRows, Row};
 use types::{
-    Applied, ClusterVersion, Contract, ErrorCode, Feature, GroupId, Problem, Replica, SessionToken,
+    Applied, Contract, ErrorCode, GroupId, Problem, Replica, SessionToken,
     contract::{OnPartition, Replication, check_name},
     shard::successor_name,
-    versions,
 };
 
 use super::{
@@ -46,16 +45,14 @@ pub(super) async fn run(
     facts: PlacingFacts,
 ) -> Result<CatalogAnswer, Problem> {
     check_name(name)?;
-    versions::require("a reshard", Feature::Reshard.since(), facts.version)?;
     loop {
         let mut draft = Draft::read(meta).await?;
         let answer = match op {
             ReshardOp::Show => {
                 let obstacle = standby_copy::obstacle(&draft.view, name, &facts.placer);
-                let (name, successor, version) =
-                    (name.to_owned(), draft.view.successor_of(name), facts.version);
+                let (name, successor) = (name.to_owned(), draft.view.successor_of(name));
                 CatalogAnswer::Reshard(Box::new(
-                    meta.task.read(move |local| facts_of(local, &name, successor, obstacle, version)).await,
+                    meta.task.read(move |local| facts_of(local, &name, successor, obstacle)).await,
                 ))
             }
             ReshardOp::Begin(wanted) => {
@@ -80,7 +77,7 @@ pub(super) async fn run(
                     draft = Draft::read(meta).await?;
                 }
                 announce_pause(&mut draft, name, number)?;
-                draft.commit(meta, facts.version).await?;
+                draft.commit(meta).await?;
                 continue;
             }
             ReshardOp::Prepare { number, .. } => {
@@ -127,7 +124,7 @@ pub(super) async fn run(
                 CatalogAnswer::Cancelled(true)
             }
         };
-        let Some(view) = draft.commit(meta, facts.version).await? else { continue };
+        let Some(view) = draft.commit(meta).await? else { continue };
         if matches!(op, ReshardOp::Cancel { .. }) {
             // The client's next request may depend on this node's list of keyspaces.
             let revision = view.revision;
@@ -176,7 +173,6 @@ fn facts_of(
     name: &str,
     successor: Option<(KeyspaceInfo, Row)>,
     standby_obstacle: Option<String>,
-    version: u32,
 ) -> ReshardFacts {
     let (store, limits) = (local.store, &local.config.limits);
     let groups = local.directory.get(name).into_iter().flat_map(|keyspace| (0..).zip(keyspace.groups()));
@@ -200,7 +196,7 @@ fn facts_of(
         shards: shards.collect(),
         idempotency_keys_max,
         standby_obstacle,
-        has_passes: version.has(Feature::LiveReshard),
+        has_passes: true,
     }
 }
 
@@ -222,9 +218,6 @@ async fn begin(
     let (old, record) = draft.view.keyspace(name)?;
     let is_restore = matches!(wanted, SuccessorContract::Restored(_));
     let is_live = matches!(wanted, SuccessorContract::Live(_));
-    if is_live {
-        versions::require("a reshard without a long pause", Feature::LiveReshard.since(), facts.version)?;
-    }
     if draft.view.successor_of(name).is_some_and(|(_, earlier)| gets_backup(&earlier) != is_restore) {
         return Err(already_running(name));
     }

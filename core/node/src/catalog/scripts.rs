@@ -10,7 +10,7 @@ use keyspace::{
 };
 use redis::Script;
 use storage::{ReadRows, StoreError};
-use types::{ErrorCode, Feature, GroupId, Problem, contract::Read, limits::TXN_OPS_MAX, versions};
+use types::{ErrorCode, GroupId, Problem, contract::Read, limits::TXN_OPS_MAX};
 
 use super::facts;
 use crate::{
@@ -41,7 +41,7 @@ struct StoredScript {
 /// Carries out a client's operation on the scripts.
 pub(crate) async fn run(mut task: Task, op: ScriptOp, read: Option<Read>) -> Result<Reply, Problem> {
     // A lagging replica only affects which old scripts a store removes.
-    let request = task.read(move |local| request(local.store, local.cluster_version, &op, read)).await?;
+    let request = task.read(move |local| request(local.store, &op, read)).await?;
     let Reply { body, receipt } = task.call(request).await?;
     let text = match body {
         ReplyBody::Answer(QueryAnswer::Get { row, .. }) => row.map(|row| row.value.into()),
@@ -54,13 +54,7 @@ pub(crate) async fn run(mut task: Task, op: ScriptOp, read: Option<Read>) -> Res
 }
 
 /// The request to the meta group that carries out an operation.
-fn request(
-    rows: &dyn ReadRows,
-    cluster_version: u32,
-    op: &ScriptOp,
-    read: Option<Read>,
-) -> Result<Request, Problem> {
-    versions::require("the command", Feature::RedisPrograms.since(), cluster_version)?;
+fn request(rows: &dyn ReadRows, op: &ScriptOp, read: Option<Read>) -> Result<Request, Problem> {
     let op = match op {
         ScriptOp::Read(sha) => Op::Query(Query::Get { key: [TEXTS, sha].concat() }),
         ScriptOp::Store(script) => store(script, stored(rows).map_err(unreadable)?).into(),

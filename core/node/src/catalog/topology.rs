@@ -9,10 +9,9 @@
 use keyspace::{Command, Expect, Outcome, Txn, TxnOp, TxnOutcome};
 use storage::{ReadRows, Row, Store};
 use types::{
-    Contract, Feature, GroupId, NodeId, Problem, Topology,
+    Contract, GroupId, NodeId, Problem, Topology,
     limits::TXN_OPS_MAX,
     topology::{ChangeFacts, NodeState, ShardReplicas, TopologyChange},
-    versions,
 };
 
 use super::{facts, meta_link::MetaLink};
@@ -127,12 +126,6 @@ async fn apply(
     placer: &PlacerFacts,
     warnings: &mut Vec<String>,
 ) -> Result<(Topology, bool), Problem> {
-    let (subject, feature) = match change {
-        TopologyChange::AddData { .. } => ("a data node", Feature::Placement),
-        TopologyChange::AddStandby { .. } | TopologyChange::Switch(_) => ("a standby node", Feature::Standby),
-        _ => ("the change of nodes", Feature::NodeChanges),
-    };
-    versions::require(subject, feature.since(), meta.task.read(|local| local.cluster_version).await)?;
     loop {
         let view = meta.view().await?;
         facts.shards = shards(&view.topology, &view.keyspaces, &view.placed, facts);

@@ -14,7 +14,7 @@ mod txn;
 
 use keyspace::{Query, Txn};
 use types::{
-    ClusterVersion, Feature, Hlc, Problem, Receipt,
+    Hlc, Problem, Receipt,
     contract::{Read, Replication},
 };
 
@@ -40,23 +40,19 @@ pub(crate) struct ReadContext {
 }
 
 /// Whether a keyspace's shards have cuts and a common position.
-pub(crate) fn has_cuts(keyspace: &Keyspace, cluster_version: u32) -> bool {
-    keyspace.contract.replication == Replication::Raft && cluster_version.has(Feature::AcrossShards)
+pub(crate) fn has_cuts(keyspace: &Keyspace) -> bool {
+    keyspace.contract.replication == Replication::Raft
 }
 
 /// The keyspace of a client's query, if several shards must answer the query.
-pub(crate) fn needs_task<'a>(
-    directory: &'a Directory,
-    request: &Request,
-    cluster_version: u32,
-) -> Option<&'a Keyspace> {
+pub(crate) fn needs_task<'a>(directory: &'a Directory, request: &Request) -> Option<&'a Keyspace> {
     let keyspace = directory.get(&request.keyspace).filter(|keyspace| keyspace.contract.shards > 1)?;
     let spans_shards = match &request.op {
         Op::Query(Query::Range { .. }) => request.options.shard.is_none(),
         Op::Query(query @ Query::Txn(_)) => {
             request.options.may_cross
                 && request.options.fence.is_none()
-                && has_cuts(keyspace, cluster_version)
+                && has_cuts(keyspace)
                 && query.placement(keyspace.contract.sharding()).is_err()
         }
         _ => false,

@@ -8,7 +8,7 @@ use keyspace::{
 use raft_group::RaftGroup;
 use storage::{Format, StoreError};
 use stream::{Change, JobChange, batch::HEADER_BYTES};
-use types::{ClusterVersion, Feature, GroupId, Members, NodeId, Problem, members::is_members_entry};
+use types::{GroupId, Members, NodeId, Problem, members::is_members_entry};
 use wire::message::{RaftKind, RaftMessage};
 
 use super::EngineContext;
@@ -278,7 +278,7 @@ impl EngineContext<'_> {
 
     /// The limits for a command's entry. Its checkpoint may also rewrite every page of the state file.
     pub(crate) fn entry_limits(&self, group: GroupId, command: &Command) -> EntryLimits {
-        if group == GroupId::META || !self.cluster_version.has(Feature::RaisedLimits) {
+        if group == GroupId::META {
             return EntryLimits::First;
         }
         EntryLimits::of(command, || self.least_spare_bytes(group).saturating_sub(self.store.file_bytes()))

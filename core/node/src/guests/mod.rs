@@ -12,7 +12,7 @@ use keyspace::{
     Command, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query,
     lease::{GuestCommand, guest_shards, refusal},
 };
-use types::{Applied, ClusterVersion, Feature, LeaseId, Problem, Sharding, contract::Replication};
+use types::{Applied, LeaseId, Problem, Sharding, contract::Replication};
 
 pub(crate) use self::review::review;
 use crate::{
@@ -22,17 +22,14 @@ use crate::{
 };
 
 /// The shards of a keyspace, if its leases can have guests.
-pub(crate) fn sharding_of(directory: &Directory, keyspace: &str, cluster_version: u32) -> Option<Sharding> {
+pub(crate) fn sharding_of(directory: &Directory, keyspace: &str) -> Option<Sharding> {
     let contract = &directory.get(keyspace)?.contract;
-    (contract.shards > 1
-        && contract.replication == Replication::Raft
-        && cluster_version.has(Feature::AcrossShards))
-    .then(|| contract.sharding())
+    (contract.shards > 1 && contract.replication == Replication::Raft).then(|| contract.sharding())
 }
 
 /// The shards of a client's request, if it needs this module's task. The task for streams calls [`admit`] itself.
-pub(crate) fn needs_task(directory: &Directory, request: &Request, cluster_version: u32) -> Option<Sharding> {
-    let sharding = || sharding_of(directory, &request.keyspace, cluster_version);
+pub(crate) fn needs_task(directory: &Directory, request: &Request) -> Option<Sharding> {
+    let sharding = || sharding_of(directory, &request.keyspace);
     match &request.op {
         Op::Query(Query::Lease(LeaseQuery::Show { .. } | LeaseQuery::List { .. })) => {
             sharding().filter(|_| request.options.shard.is_none())

@@ -23,8 +23,7 @@ pub(super) fn conditions(context: &EngineContext<'_>, trusts_clock: bool) -> Con
     Conditions {
         room,
         short_peers: peers.filter(is_short).collect(),
-        bytes_max: LongMessages::bytes_max(&context.config.limits, context.cluster_version),
-        splits: context.cluster_version.has(Feature::LeaderlessPieces),
+        bytes_max: LongMessages::bytes_max(&context.config.limits),
         reports_pending: context.cluster_version.has(Feature::PendingChanges),
         trusts_clock,
         durable_generation: if is_topology_durable { topology.generation() } else { 0 },

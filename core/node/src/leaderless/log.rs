@@ -115,14 +115,13 @@ impl Replicas {
         self.groups.remove(&group).is_some()
     }
 
-    /// Allows all replicas here to store large values in parts, once every node's release can read that format.
-    pub fn keep_parts(&mut self) {
-        self.groups.values_mut().for_each(|logged| logged.replica.keep_parts());
-    }
-
-    /// Makes all replicas here merge increments exactly, once every node's release can read the resulting values.
-    pub fn use_concurrent_rules(&mut self) {
-        self.groups.values_mut().for_each(|logged| logged.replica.use_concurrent_rules());
+    /// Makes all replicas here store large values in parts, and merge increments exactly. A replica first reads its
+    /// stored state, which may have the formats of an earlier release.
+    pub fn use_newest_formats(&mut self) {
+        for logged in self.groups.values_mut() {
+            logged.replica.keep_parts();
+            logged.replica.use_concurrent_rules();
+        }
     }
 
     /// Sets the conditions of all replicas, including those that start later.
@@ -131,11 +130,6 @@ impl Replicas {
             self.groups.values_mut().for_each(|logged| logged.replica.follow(&conditions));
             self.conditions = conditions;
         }
-    }
-
-    /// Whether the replicas split records that are too long for the log.
-    pub fn split_records(&self) -> bool {
-        self.conditions.splits
     }
 
     /// Every group that runs here.

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{ClusterVersion, Feature, Limits, NodeId, limits::FRAME_BYTES_MAX};
+use types::{Limits, NodeId, limits::FRAME_BYTES_MAX};
 use wire::{
     PeerBody,
     message::{LeaderlessPart, MERGE_BYTES_MAX},
@@ -33,18 +33,10 @@ impl LongMessages {
         bytes > PART_BYTES
     }
 
-    /// Whether a replica can take a message of this length. Unless the replica `splits` records, the value becomes one
-    /// entry, which must fit into a segment of the log.
-    pub(super) fn fits(bytes: usize, limits: &Limits, splits: bool) -> bool {
-        let fits_log = splits || bytes as u64 + SEGMENT_OVERHEAD_BYTES <= limits.segment_bytes;
-        !LongMessages::is_long(bytes) || bytes <= MERGE_BYTES_MAX && fits_log
-    }
-
     /// Length of the longest value that fits into both a message and a segment of the log, in bytes.
-    pub(super) fn bytes_max(limits: &Limits, cluster_version: u32) -> usize {
-        let message =
-            if cluster_version.has(Feature::LongMessages) { MERGE_BYTES_MAX } else { FRAME_BYTES_MAX - 1024 };
-        message.min((limits.segment_bytes - SEGMENT_OVERHEAD_BYTES.min(limits.segment_bytes / 4)) as usize)
+    pub(super) fn bytes_max(limits: &Limits) -> usize {
+        MERGE_BYTES_MAX
+            .min((limits.segment_bytes - SEGMENT_OVERHEAD_BYTES.min(limits.segment_bytes / 4)) as usize)
     }
 
     /// Returns the parts of a message. `boot` is the random number of this node's start.

@@ -28,7 +28,7 @@ use leaderless::{Config, Input, Limits, Output, Replica};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use storage::wal::RecoveredGroup;
-use types::{ClusterVersion, Contract, Feature, GroupId, NodeId};
+use types::{Contract, GroupId, NodeId};
 use wire::{
     PeerBody,
     message::{LeaderlessPart, LeaderlessRequest, LeaderlessResponse},
@@ -109,7 +109,7 @@ impl LeaderlessGroups {
         self.replicas.follow(conditions::conditions(context, false));
         let started = self.replicas.start(context.store, group, &config, log);
         self.carry_out(context, group, started.map_err(fatal(group))?);
-        self.follow_cluster_version(context);
+        self.replicas.use_newest_formats();
         if context.directory.topology().revision > 0 {
             let placement = topology::placement(context, group);
             self.give(context, group, Input::Placement(placement))?;
@@ -204,7 +204,7 @@ impl LeaderlessGroups {
         group: GroupId,
         bytes: &[u8],
     ) -> Result<(), Fatal> {
-        if !LongMessages::fits(bytes.len(), &context.config.limits, self.replicas.split_records()) {
+        if bytes.len() > wire::message::MERGE_BYTES_MAX {
             context.event(NodeEvent::ValueTooLong { group, bytes: bytes.len() });
             return Ok(());
         }
@@ -227,7 +227,7 @@ impl LeaderlessGroups {
     /// the node `trusts_clock`.
     pub fn tick(&mut self, context: &mut EngineContext<'_>, trusts_clock: bool) -> Result<(), Fatal> {
         self.replicas.follow(conditions::conditions(context, trusts_clock));
-        self.follow_cluster_version(context);
+        self.replicas.use_newest_formats();
         let is_away = |peer: &NodeId| !context.peers.is_in_touch(context.now, *peer);
         let away: Vec<NodeId> =
             context.directory.topology().peers_of(context.config.node).filter(is_away).collect();
@@ -244,16 +244,6 @@ impl LeaderlessGroups {
         self.majority_lists.forget(id);
     }
 
-    /// Lets the replicas write the formats that the cluster version allows.
-    fn follow_cluster_version(&mut self, context: &EngineContext<'_>) {
-        if context.cluster_version.has(Feature::LeaderlessParts) {
-            self.replicas.keep_parts();
-        }
-        if context.cluster_version.has(Feature::ExactIncrements) {
-            self.replicas.use_concurrent_rules();
-        }
-    }
-
     fn give(
         &mut self,
         context: &mut EngineContext<'_>,
@@ -266,9 +256,9 @@ impl LeaderlessGroups {
     }
 
     fn send(&mut self, context: &mut EngineContext<'_>, group: GroupId, to: NodeId, message: bytes::Bytes) {
-        if !LongMessages::fits(message.len(), &context.config.limits, self.replicas.split_records()) {
+        if message.len() > wire::message::MERGE_BYTES_MAX {
             context.event(NodeEvent::ValueTooLong { group, bytes: message.len() });
-        } else if LongMessages::is_long(message.len()) && context.cluster_version.has(Feature::LongMessages) {
+        } else if LongMessages::is_long(message.len()) {
             for part in self.long_messages.split(context.boot, message) {
                 context.send(group, to, part);
             }

@@ -26,12 +26,11 @@ impl Node {
     /// Begins a query that [needs a task](cuts::needs_task). `client` has the request's token and deadline.
     pub(super) fn begin_read(&mut self, client: (u64, u64), request: Request) -> Result<TaskId, Problem> {
         let (config, directory, version) = (&self.config, &self.directory, self.cluster_version());
-        let keyspace =
-            cuts::needs_task(directory, &request, version).expect("the query needs a task").clone();
+        let keyspace = cuts::needs_task(directory, &request).expect("the query needs a task").clone();
         self.clock.observe(request.options.session.hlc());
         self.router.check(config, directory, version, &request)?;
         refuse_by_contract(directory, &request, version).map_or(Ok(()), Err)?;
-        let age = cuts::has_cuts(&keyspace, version).then(|| self.clock.answer_hlc(config));
+        let age = cuts::has_cuts(&keyspace).then(|| self.clock.answer_hlc(config));
         let context =
             ReadContext { keyspace, age, is_strong: directory.read_level(&request) == Read::Strong };
         self.tasks.begin(config, TaskKind::Range, client, |task| cuts::read(task, context, request))
@@ -49,7 +48,7 @@ impl Node {
         self.router.check(config, &self.directory, version, &request)?;
         let (groups, forks) = (Vec::from_iter(keyspace.groups()), &mut self.engines.raft.forks);
         let shards = |task| BackupCut::new(task, name.clone(), keyspace);
-        let answer = match (op, cuts::has_cuts(keyspace, version)) {
+        let answer = match (op, cuts::has_cuts(keyspace)) {
             (BackupOp::IsCrossed, true) => {
                 return self.tasks.begin(config, TaskKind::Range, client, |task| shards(task).find_crossed());
             }
@@ -60,7 +59,7 @@ impl Node {
             (BackupOp::Fork { .. }, false) => {
                 return Err(Problem::not_applied(
                     ErrorCode::InvalidArgument,
-                    "a cut needs replication = raft and a finalized upgrade",
+                    "a cut needs replication = raft",
                     "back up the shards without a cut: the keyspace has no transactions across shards",
                 ));
             }

@@ -35,9 +35,7 @@ impl Node {
         if matches!(request.op, Op::Redis(RedisOp::Leave { .. })) {
             return None;
         }
-        if lock_names::has_any(request)
-            || guests::needs_task(&self.directory, request, self.cluster_version()).is_some()
-        {
+        if lock_names::has_any(request) || guests::needs_task(&self.directory, request).is_some() {
             return None;
         }
         self.directory.shorten(&mut request.options.session);

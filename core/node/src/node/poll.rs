@@ -135,8 +135,7 @@ impl Node {
         let has_steps = !self.tasks.is_empty() && self.resume_due_tasks(Turn::Round);
         let mut own = Vec::new();
         if self.copiers.is_due() {
-            let version = self.cluster_version();
-            own = self.copiers.poll(now, &self.directory, &self.engines.raft, self.disk.store(), version)?;
+            own = self.copiers.poll(now, &self.directory, &self.engines.raft, self.disk.store())?;
         }
         if self.dispatchers.is_due(now) {
             own.extend(self.dispatchers.poll(now, &self.directory, &self.engines.raft, self.disk.store())?);

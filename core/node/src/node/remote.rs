@@ -210,7 +210,7 @@ impl Node {
         self.watches.serve(now, replicas, &mut self.clock, &mut |token, event| out.notify(token, event))?;
         let mut effects = self.change_reads.serve(now, replicas, &mut self.clock)?;
         self.carry_out(now, &mut effects);
-        for read in self.watches.serve_remote(now, self.cluster_version(), &mut self.outbox) {
+        for read in self.watches.serve_remote(now, &mut self.outbox) {
             let group = read.group.expect("a watch has a shard");
             let id = self.router.insert(read);
             self.route_to_group(now, id, group)?;

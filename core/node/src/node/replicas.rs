@@ -6,7 +6,7 @@
 
 use storage::ReadRows;
 use types::{
-    ClusterVersion, Feature, GroupId, Now, ReplicaId,
+    GroupId, Now, ReplicaId,
     topology::{ReplicaReport, ReplicaState},
 };
 
@@ -63,7 +63,7 @@ impl Node {
 
     /// Starts, drains and erases replicas, and updates this node's report.
     pub(super) fn tick_replicas(&mut self, now: Now) -> Result<(), Fatal> {
-        if now.mono_ms < self.replicas_due_ms || !self.cluster_version().has(Feature::Placement) {
+        if now.mono_ms < self.replicas_due_ms {
             return Ok(());
         }
         let (mut reports, mut is_moving) = (Vec::new(), false);

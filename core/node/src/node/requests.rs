@@ -30,7 +30,7 @@ impl Node {
         if let Some(id) = self.router.wait_ended_by(&request) {
             self.answer(id, Err(problems::waiter_left()));
         }
-        lock_names::store(&self.directory, &mut request, self.cluster_version());
+        lock_names::store(&self.directory, &mut request);
         if self.needs_task(&request) {
             self.submit_task(now, token, request, deadline_ms);
         } else {

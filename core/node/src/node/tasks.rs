@@ -1,7 +1,7 @@
 //! The node's side of [tasks](crate::tasks): it begins them, resumes them, and submits their steps.
 
 use keyspace::Query;
-use types::{ClusterVersion, Feature, GroupId, Now, Problem};
+use types::{GroupId, Now, Problem};
 
 use super::{Node, arrivals::needs_keyspace};
 use crate::{
@@ -28,18 +28,17 @@ impl Node {
     pub(super) fn needs_task(&self, request: &Request) -> bool {
         match request.op {
             Op::Query(Query::Range { .. } | Query::Txn(_)) => {
-                cuts::needs_task(&self.directory, request, self.cluster_version()).is_some()
+                cuts::needs_task(&self.directory, request).is_some()
             }
             Op::Acquire(_) | Op::Script(_) | Op::Lost(_) | Op::Catalog(_) | Op::Backup(_) => true,
             Op::Superseded { .. } => self.directory.get(&request.keyspace).is_some_and(|keyspace| {
                 self.directory.is_leaderless(&request.keyspace)
-                    && self.cluster_version().has(Feature::AcrossShards)
                     && !keyspace.groups().all(|group| self.engines.leaderless.serves(group))
             }),
             _ => {
                 spread::needs_task(&self.directory, request).is_some()
-                    || indivisible(&self.directory, request, self.cluster_version()).is_some()
-                    || guests::needs_task(&self.directory, request, self.cluster_version()).is_some()
+                    || indivisible(&self.directory, request).is_some()
+                    || guests::needs_task(&self.directory, request).is_some()
             }
         }
     }
@@ -74,7 +73,7 @@ impl Node {
                 })
             }
             Op::Acquire(_) => {
-                let sharding = guests::sharding_of(directory, &request.keyspace, version);
+                let sharding = guests::sharding_of(directory, &request.keyspace);
                 let leaves_gap = !types::has_bug!(config.planted == Some(types::Planted::TokenWithoutGap));
                 self.tasks.begin(config, TaskKind::Lock, client, |task| {
                     acquire::run(task, request, leaves_gap, sharding)
@@ -97,18 +96,19 @@ impl Node {
                 let needs_time = matches!(op, CatalogOp::Create(_) | CatalogOp::Delete { .. });
                 self.tasks.begin(config, TaskKind::Catalog, client, |task| {
                     if needs_time {
-                        let revisions_from = self.catalog.revisions_from_now(&mut self.clock);
+                        let revisions_from =
+                            crate::catalog::first_revisions::revisions_from_now(&mut self.clock);
                         arrival.creation =
                             Creation { revisions_from, version: config.newest_version, lineage: None };
                     }
                     requests::run(task, request, arrival)
                 })
             }
-            _ if let Some(refusal) = indivisible(directory, &request, version) => {
+            _ if let Some(refusal) = indivisible(directory, &request) => {
                 self.router.check(config, directory, version, &request)?;
                 self.tasks.begin(config, TaskKind::Stream, client, |task| recall::run(task, request, refusal))
             }
-            _ if let Some(sharding) = guests::needs_task(directory, &request, version) => {
+            _ if let Some(sharding) = guests::needs_task(directory, &request) => {
                 self.tasks.begin(config, TaskKind::Lock, client, |mut task| async move {
                     guests::call(&mut task, request, sharding).await
                 })

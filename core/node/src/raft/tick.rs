@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use storage::StoreError;
-use types::{ClusterVersion, Feature, NodeId, Role};
+use types::{NodeId, Role};
 use wire::leaders::LedGroup;
 
 use super::{
@@ -60,7 +60,7 @@ impl RaftGroups {
         takes_part: bool,
     ) -> Option<Vec<LedGroup>> {
         let is_due = self.led.take_due(context) || !takes_part || !context.peers.leader_lists().has_own();
-        if !is_due || !context.cluster_version.has(Feature::LeaderLists) {
+        if !is_due {
             return None;
         }
         let led = self.led.groups().filter(|_| takes_part).filter_map(|id| self.groups.get(id));
@@ -114,7 +114,7 @@ impl Group {
         types::planted!(if context.has_bug(types::Planted::SleepsThroughDeadline) {
             return Ok(false);
         });
-        let Some(clock_ms) = self.stamp_ms(context).map(|now_ms| now_ms + TIMER_HORIZON_MS) else {
+        let Some(clock_ms) = self.clock_ms(context).map(|now_ms| now_ms + TIMER_HORIZON_MS) else {
             return Ok(true);
         };
         let mut then = context.now;

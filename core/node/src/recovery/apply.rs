@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use keyspace::{Command, recovery::Jump};
 use storage::{ReadRows, RecoveredWal, Store, StoreError};
 use types::{
-    ClusterVersion, Feature, GroupId, LogPosition, Members, Replica,
+    GroupId, LogPosition, Members, Replica,
     contract::{OnPartition, Replication},
     versions,
 };
@@ -192,23 +192,18 @@ impl Survivor<'_> {
             if index <= tail.last.index || term <= tail.term || revision <= store.state(group).revision {
                 return Err(RecoveryError::Edited("the plan is not ahead of this node's data"));
             }
-            let version = inspect::cluster_version(store)?;
             let jump = Jump {
                 position: LogPosition { index, term },
                 revision,
                 has_streams: keyspace.is_some(),
                 by: self.plan.jump,
                 floor: self.plan.floor.unwrap_or(0),
-                records_gaps: version.has(Feature::RecoveryGaps),
                 ids_from,
                 wall_ms: self.plan.request.wall_ms,
             };
             keyspace::recovery::jump(store, group, &jump, unproven)
                 .map_err(|error| replay::fatal(group, store.state(group).applied_index + 1, error))?;
-            if keyspace.is_some()
-                && !self.plan.raft_groups[&GroupId::META].has_quorum
-                && version.has(Feature::Reshard)
-            {
+            if keyspace.is_some() && !self.plan.raft_groups[&GroupId::META].has_quorum {
                 keyspace::recovery::skip_lease_ids(store, group, &jump)?;
             }
             if keyspace.is_some_and(|keyspace| keyspace.contract.on_partition == OnPartition::Degrade) {

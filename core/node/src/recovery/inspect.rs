@@ -176,9 +176,8 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
     cuts.follow(&store)?;
     let cuts = (cuts.revision > 0).then_some(StandbyCuts { revision: 0, ..cuts });
     // An earlier release may have to read this inspection.
-    let has_marks = cluster_version(&store)?.has(Feature::Standby);
     let skips_to_time = cluster_version(&store)?.has(Feature::SkippedRevisions);
-    let mut items_left = cluster_version(&store)?.has(Feature::RecoveryGaps).then_some(BASELINE_ITEMS_MAX);
+    let mut items_left = BASELINE_ITEMS_MAX;
     let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);
     let with_log = seen.values().filter(|keyspace| keyspace.contract.replication == Replication::Raft);
     let shards: Vec<(GroupId, u64)> = with_log
@@ -194,11 +193,10 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
             has_cuts.then(|| cuts.as_ref().and_then(|cuts| cuts.position(group)).map_or(0, |cut| cut.index));
         let members = first.first_members(&topology, group);
         // Half of the items stay for the later shards.
-        let rules = MarkRules { cut_index, items_max: items_left.map(|left| left / 2 / MARKS_MAX) };
+        let rules = MarkRules { cut_index, items_max: Some(items_left / 2 / MARKS_MAX) };
         let mut found = inspect_group(&mut store, &log, group, &members, rules, &mut |_| Ok(()))?;
         let items: usize = found.marks.iter().flat_map(|mark| &mark.baseline).map(|it| it.items()).sum();
-        items_left = items_left.map(|left| left - items);
-        found.marks.retain(|_| has_marks);
+        items_left -= items;
         store.forget(group);
         if found.last_index > 0 {
             raft_groups.insert(group, found);

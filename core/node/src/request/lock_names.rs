@@ -4,7 +4,6 @@ use keyspace::{
     Command, LeaseQuery, Query,
     lease::{stored_lock_name, with_stored_name},
 };
-use types::{ClusterVersion, Feature};
 
 use crate::{
     api::{Op, Request},
@@ -21,8 +20,8 @@ pub(crate) fn has_any(Request { op, options, .. }: &Request) -> bool {
 
 /// Replaces the client's names with the stored names. A change of the shards ends all waiting requests, so these
 /// names stay valid.
-pub(crate) fn store(directory: &Directory, request: &mut Request, cluster_version: u32) {
-    if !has_any(request) || !cluster_version.has(Feature::AcrossShards) {
+pub(crate) fn store(directory: &Directory, request: &mut Request) {
+    if !has_any(request) {
         return;
     }
     let Some(sharding) = directory.get(&request.keyspace).map(|keyspace| keyspace.contract.sharding()) else {

@@ -46,7 +46,7 @@ pub(crate) fn refuse_copies(contract: &Contract, request: &Request) -> Option<Pr
     })
 }
 
-pub(super) fn is_of_streams(op: &Op) -> bool {
+fn is_of_streams(op: &Op) -> bool {
     match op {
         Op::Command(command) | Op::Once(_, command) => {
             matches!(command, Command::Stream(_) | Command::StreamTxn { .. })

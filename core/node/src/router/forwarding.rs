@@ -374,7 +374,7 @@ pub(crate) fn refuse_deleted(
 /// Refuses a peer's request before it is admitted.
 fn refuse(to: NodeId, forward: &Forward, problem: Problem, out: &mut Outbox) {
     // A refusal is short enough for every version.
-    reply((to, forward.boot, forward.id), &Err(problem), Phases::default(), types::versions::FIRST, out);
+    reply((to, forward.boot, forward.id), &Err(problem), Phases::default(), types::versions::FLOOR, out);
 }
 
 /// Sends a peer the result of the request that it forwarded under `boot` and `id`.

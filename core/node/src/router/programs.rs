@@ -8,9 +8,8 @@
 //! A node without a replica asks the leader of a later term instead, which searches the entries that it has applied.
 
 use types::{
-    Contract, ErrorCode, Feature, GroupId, Problem,
+    Contract, ErrorCode, GroupId, Problem,
     contract::{Ack, Replication},
-    versions,
 };
 
 use super::{Router, waiting::PendingRequest};
@@ -166,9 +165,8 @@ impl Router {
 pub(super) fn refuse_by_contract(contract: &Contract, request: &Request, version: u32) -> Option<Problem> {
     let (Op::Redis(op), replication) = (&request.op, contract.replication) else { return None };
     if replication == Replication::Raft {
-        let refusal = versions::require("the command", Feature::RedisPrograms.since(), version).err();
-        let RedisOp::Run { program, .. } = op else { return refusal };
-        return refusal.or_else(|| program.check_commands(version).err());
+        let RedisOp::Run { program, .. } = op else { return None };
+        return program.check_commands(version).err();
     }
     Some(Problem::not_applied(
         ErrorCode::InvalidArgument,

@@ -1,7 +1,7 @@
 //! The group of a request, and the terms on which an engine gets the request.
 
 use keyspace::{Command, Placement, Query};
-use types::{ClusterVersion, Feature, GroupId, Problem, Sharding, contract::Replication};
+use types::{GroupId, Problem, Sharding, contract::Replication};
 
 use super::{programs, waiting::PendingRequest};
 use crate::{
@@ -12,10 +12,7 @@ use crate::{
     leaderless::cannot,
     problems,
     raft::RoutedRequest,
-    request::{
-        Origin, Submission, TaskKind, value_kinds,
-        versions::{refuse_expiry, refuse_restore, refuse_sharded, refuse_spread, refuse_tagged_past},
-    },
+    request::{Origin, Submission, TaskKind, value_kinds, versions::refuse_sharded},
     spread,
 };
 
@@ -82,11 +79,7 @@ pub(crate) fn refuse_by_contract(
     value_kinds::refuse_other_kind(directory, request)
         .or_else(|| value_kinds::refuse_copies(&contract, request))
         .or_else(|| degrade::refuse_by_contract(&contract, request))
-        .or_else(|| refuse_tagged_past(&contract, request, cluster_version))
-        .or_else(|| refuse_sharded(&contract, &request.op, cluster_version))
-        .or_else(|| refuse_expiry(&contract, &request.op, cluster_version))
-        .or_else(|| refuse_restore(directory, request, cluster_version))
-        .or_else(|| refuse_spread(contract.shards, &request.op, cluster_version))
+        .or_else(|| refuse_sharded(&contract, &request.op))
         .or_else(|| programs::refuse_by_contract(&contract, request, cluster_version))
 }
 
@@ -100,23 +93,14 @@ pub(crate) fn is_for_fallback(engines: &Engines, request: &Request, group: Group
 pub(crate) fn send_home(
     _config: &NodeConfig,
     directory: &Directory,
-    cluster_version: u32,
     submission: &mut Submission,
 ) -> Result<(), Problem> {
-    let Submission { origin, request, group, .. } = submission;
+    let Submission { request, group, .. } = submission;
 
     let is_candidate = may_cross(request);
     request.options.may_cross = false;
     if !is_candidate {
         return Ok(());
-    }
-    if let Err(problem) = types::versions::require(
-        "a transaction across shards",
-        Feature::AcrossShards.since(),
-        cluster_version,
-    ) {
-        // The peer has learned of the version first. A client's request gets the refusal of earlier releases.
-        return if matches!(origin, Origin::Peer(_)) { Err(problem) } else { Ok(()) };
     }
     let home = home_of(directory, request, *group)?;
     types::planted!(let home = home.map(|home| planted_home(_config, directory, request, home)));
@@ -126,9 +110,8 @@ pub(crate) fn send_home(
 }
 
 /// The refusal of a request with an idempotency key that no shard can run. It may be a [retry](super::recall).
-pub(crate) fn indivisible(directory: &Directory, request: &Request, cluster_version: u32) -> Option<Problem> {
-    let may_be_retry =
-        matches!(request.op, Op::Once(..)) && may_cross(request) && cluster_version.has(Feature::Reshard);
+pub(crate) fn indivisible(directory: &Directory, request: &Request) -> Option<Problem> {
+    let may_be_retry = matches!(request.op, Op::Once(..)) && may_cross(request);
     may_be_retry.then(|| home_of(directory, request, None))?.err()
 }
 

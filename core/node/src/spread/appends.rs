@@ -11,7 +11,7 @@ use stream::{
     Change, ChangeResult, EarlierRoute, JobChange, JobToken, NameState, NewRecord, Partition,
     PartitionAction, Refusal, Route, TxnStep, batch::partition_of,
 };
-use types::{Applied, ErrorCode, Problem, Reason, limits::AUTOMATIC_KEY_TTL_MS};
+use types::{Applied, ErrorCode, Reason, limits::AUTOMATIC_KEY_TTL_MS};
 
 use super::{
     ends,
@@ -72,17 +72,10 @@ pub(super) async fn append(
     records: &[NewRecord],
     lot: u64,
 ) -> Result<Option<Reply>, Stop> {
-    let needs_first_shard = link.is_fenced() && !link.may_cross().await;
-    if needs_first_shard {
-        link.bypass_cache();
-    }
     let names = BTreeSet::from([name.to_owned()]);
     let states = if key.is_some() { link.states(names).await } else { link.states_of_any_shard(names).await };
     let state = states?.remove(name).unwrap_or_default();
     let spread = state.route.filter(|route| route.is_spread);
-    if needs_first_shard && spread.is_some() {
-        return Err(Problem::from(Refusal::spread(name, "an append under a fence")).into());
-    }
     let routed = |id, partitions, any| Change::AppendRouted {
         stream: name.to_owned(),
         id,
@@ -99,7 +92,7 @@ pub(super) async fn append(
     let selected = Vec::from_iter(records.iter().map(|record| record.partition_among(partitions)));
     let shards = link.contract().shards;
     let is_apart = |other: &u32| route.shard_of(*other, shards) != route.shard_of(partition, shards);
-    if selected.iter().flatten().any(is_apart) && link.may_cross().await {
+    if selected.iter().flatten().any(is_apart) {
         let mut steps = Vec::new();
         for (index, record) in records.iter().enumerate() {
             let at = Partition::new(name, selected[index].unwrap_or(partition));
@@ -159,9 +152,6 @@ pub(super) async fn transact(
     mut command: Command,
     lot: u64,
 ) -> Result<Reply, Stop> {
-    if !link.may_cross().await {
-        return ends::call_within(link, key, &command).await;
-    }
     let Command::StreamTxn { txn, streams } = &command else { unreachable!("the command is a transaction") };
     let names: BTreeSet<String> =
         streams.steps().filter(|step| step.needs_route()).map(|step| step.stream().to_owned()).collect();
@@ -205,16 +195,13 @@ pub(super) async fn transact(
 }
 
 /// Runs the claim of a dead letter, or the burial of a job, as a transaction of shard 0 and the letter's shard. Returns `None` if shard 0 has to
-/// answer the claim itself: during an upgrade, or without the two streams.
+/// answer the claim itself, since one of the two streams is missing.
 pub(super) async fn move_dead_letter(
     link: &mut Link,
     claim: &Change,
     lot: u64,
 ) -> Result<Option<Reply>, Stop> {
     let Some((at, letter)) = claim.dead_letter() else { return Ok(None) };
-    if !link.may_cross().await {
-        return Ok(None);
-    }
     let Some(origin) = link.stream(&at.stream).await? else { return Ok(None) };
     let Some(target) = origin.contract.dead_letter.clone() else { return Ok(None) };
     let state = link.states([target.clone()].into()).await?.remove(&target);

@@ -13,7 +13,7 @@ use keyspace::{
 use storage::{ReadRows, Store, StoreError};
 use stream::{Answer, Change, ListState, Markers, Query};
 use types::{
-    ClusterVersion, Feature, GroupId, Now, Problem, Reason, Role, SessionToken,
+    GroupId, Now, Problem, Reason, Role, SessionToken,
     contract::{Ack, Read},
     shard::split_successor,
 };
@@ -105,7 +105,6 @@ impl Copiers {
         directory: &Directory,
         raft: &RaftGroups,
         store: &Store,
-        cluster_version: u32,
     ) -> Result<Vec<Submission>, StoreError> {
         let mut submissions = Vec::new();
         self.is_due = false;
@@ -122,9 +121,10 @@ impl Copiers {
                 .get(first)
                 .filter(|group| group.raft().role() == Role::Leader && group.differs().is_none());
             let Some(term) = leader.map(|group| group.raft().term()) else { continue };
-            let copier = before.remove(&first).filter(|copier| copier.term == term).unwrap_or_else(|| {
-                Copier::new(term, keyspace, cluster_version.has(Feature::ThirdStreamRules))
-            });
+            let copier = before
+                .remove(&first)
+                .filter(|copier| copier.term == term)
+                .unwrap_or_else(|| Copier::new(term, keyspace));
             let copier = self.led.entry(first).or_insert(copier);
             let applied = store.state(first).applied_index;
             if copier.list.0 != applied {
@@ -185,12 +185,12 @@ impl Target {
 }
 
 impl Copier {
-    fn new(term: u64, keyspace: &Keyspace, needs_sweep: bool) -> Copier {
+    fn new(term: u64, keyspace: &Keyspace) -> Copier {
         Copier {
             term,
             list: (0, None),
             session: SessionToken::default(),
-            targets: keyspace.groups().map(|_| Target { needs_sweep, ..Target::default() }).collect(),
+            targets: keyspace.groups().map(|_| Target { needs_sweep: true, ..Target::default() }).collect(),
             trimmer: Trimmer::default(),
         }
     }

@@ -98,7 +98,7 @@ pub(super) async fn call_within(
             _ => break,
         };
         let ends = read(link, places).await?;
-        if ends == noted || !link.may_cross().await {
+        if ends == noted {
             break;
         }
         noted.clone_from(&ends);
@@ -151,9 +151,6 @@ async fn check_ends(link: &mut Link, offsets: Vec<BoundedOffset<'_>>) -> Result<
 /// Refuses a commit that would move a group into a gap of another shard's partition. A commit that the group has
 /// reached may be a retry, which shard 0 answers.
 async fn check_gap(link: &mut Link, group: Committer<'_>, at: &Partition, next: u64) -> Result<(), Stop> {
-    if !link.records_gaps().await {
-        return Ok(());
-    }
     let mut reply = link.call_at(at, op_of(Query::EndsInGap { at: at.clone(), next })).await?;
     if !matches!(answer_of(&mut reply), Some(Answer::EndsInGap(true))) {
         return Ok(());

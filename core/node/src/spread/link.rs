@@ -105,23 +105,9 @@ impl Link {
         self.group
     }
 
-    /// Whether the cluster has transactions across shards.
-    pub async fn may_cross(&mut self) -> bool {
-        self.task.read(|local| local.cluster_version.has(Feature::ThirdStreamRules)).await
-    }
-
-    /// Whether all nodes can name the gaps of recoveries.
-    pub async fn records_gaps(&mut self) -> bool {
-        self.task.read(|local| local.cluster_version.has(Feature::RecoveryGaps)).await
-    }
-
     /// Whether queues can be full.
     pub async fn has_queues(&mut self) -> bool {
         self.task.read(|local| local.cluster_version.has(Feature::Queues)).await
-    }
-
-    pub fn is_fenced(&self) -> bool {
-        self.options.fence.is_some()
     }
 
     pub fn allows_partial(&self) -> bool {

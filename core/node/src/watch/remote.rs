@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use types::{ClusterVersion, ErrorCode, Feature, GroupId, Now, Problem};
+use types::{ErrorCode, GroupId, Now, Problem};
 
 use super::{
     WatchEvent, Watches,
@@ -107,14 +107,7 @@ impl Watches {
     }
 
     /// Sends the events of the pages that have arrived. Returns the next reads.
-    pub(crate) fn serve_remote(
-        &mut self,
-        now: Now,
-        cluster_version: u32,
-        out: &mut Outbox,
-    ) -> Vec<Submission> {
-        let paging =
-            if cluster_version.has(Feature::WatchParts) { Paging::BeforeLong } else { Paging::Whole };
+    pub(crate) fn serve_remote(&mut self, now: Now, out: &mut Outbox) -> Vec<Submission> {
         for (WatchRead { token, number, asks }, result) in std::mem::take(&mut self.remote.results) {
             let Some(watch) = self.remote.watches.get_mut(&token).filter(|watch| watch.number == number)
             else {
@@ -144,12 +137,12 @@ impl Watches {
                 continue;
             };
             if !std::mem::replace(&mut watch.is_reading, true) {
-                reads.push(watch.read(now, token, 0, paging));
+                reads.push(watch.read(now, token, 0));
             }
             let asks = watch.watcher.asked;
             let can_ask = watch.watcher.position.is_some() && watch.long.is_none();
             if asks > 0 && can_ask && !std::mem::replace(&mut watch.is_asking, true) {
-                reads.push(watch.read(now, token, asks, paging));
+                reads.push(watch.read(now, token, asks));
             }
         }
         reads
@@ -158,7 +151,7 @@ impl Watches {
 
 impl RemoteWatch {
     /// The next read, which answers `asks` requests for progress.
-    fn read(&self, now: Now, token: u64, asks: u32, paging: Paging) -> Submission {
+    fn read(&self, now: Now, token: u64, asks: u32) -> Submission {
         let Watcher { request: watched, position, known, credit, .. } = &self.watcher;
         let wait_ms = match position {
             Some(position) if asks == 0 && position - 1 > *known => PROGRESS_MS,
@@ -173,7 +166,7 @@ impl RemoteWatch {
             outline: watched.outline,
             bytes_max,
             wait_ms,
-            paging,
+            paging: Paging::BeforeLong,
         };
         if let Some(long) = &self.long {
             (read.range.start, read.bytes_max, read.paging) = (long.rest.clone(), 1, Paging::Part);

@@ -18,7 +18,7 @@ use keyspace::{
 use storage::{ReadRows, StoreError};
 use stream::{Change, RestoreStep, RuleSet};
 use types::{
-    ClusterVersion, Entry, Feature, Role,
+    Entry, Role,
     lease::{CHOSEN_LEASES_END, LEASE_ID_MAX},
     limits::SHARDS_MAX,
     shard::split_successor,
@@ -162,11 +162,9 @@ impl Freeze {
         if self.unapplied.is_none()
             && (!is_frozen || context.directory.has_cancelled(replica.name(), reshard))
             && context.room() >= SpaceLevel::Freeing
-            && let clock_ms @ Some(_) = replica.stamp_ms(context)
+            && let clock_ms @ Some(_) = replica.clock_ms(context)
         {
-            let can_resume = !is_frozen || context.cluster_version.has(Feature::LiveReshard);
-            let step = if can_resume { FreezeStep::Resume } else { FreezeStep::Thaw };
-            let command = step.at(replica.id().shard_number().unwrap_or(0), reshard);
+            let command = FreezeStep::Resume.at(replica.id().shard_number().unwrap_or(0), reshard);
             let entry = encode_entry(&Terms { clock_ms, ..Terms::default() }, &command);
             match replica.raft.propose(vec![entry.into()]) {
                 Ok(proposed) if is_frozen => self.unapplied = Some(proposed.first_index),
@@ -194,7 +192,7 @@ impl Freeze {
         let Some(keyspace) = is_due.then(|| context.directory.get(replica.name())).flatten() else {
             return Ok(());
         };
-        let clock_ms @ Some(_) = replica.stamp_ms(context) else { return Ok(()) };
+        let clock_ms @ Some(_) = replica.clock_ms(context) else { return Ok(()) };
         let entries = empty_restore(context, replica, keyspace, clock_ms)?;
         if replica.raft.propose(entries.into_iter().map(Into::into).collect()).is_ok() {
             self.proposed(replica.raft.last_index());

@@ -9,7 +9,7 @@ use keyspace::{
 use raft_group::{ProposalPosition, ProposeError};
 use storage::StoreError;
 use stream::RuleSet;
-use types::{ClusterVersion, Feature, GroupId, Phase, SessionToken, Sharding};
+use types::{GroupId, Phase, SessionToken, Sharding};
 
 use super::admit::{BatchSize, Candidate, Clocks, Objection};
 use crate::{
@@ -266,8 +266,7 @@ impl Group {
             seen: self.positions_to_log(context, &request.options.session, &batch.seen),
             quota_bytes: self.quota_bytes(context),
             limits: context.entry_limits(self.id(), command),
-            sees_behind_heads: context.cluster_version.has(Feature::LongStrings)
-                && command.inner().txn().is_some_and(Txn::may_meet_heads),
+            sees_behind_heads: command.inner().txn().is_some_and(Txn::may_meet_heads),
             early: early_acks::early(context, request).filter(|_| {
                 self.holds.is_free(context, self)
                     || types::has_bug!(context.has_bug(types::Planted::EarlyAckMeetsHold))
@@ -278,7 +277,7 @@ impl Group {
             at_least: typed.and_then(|contract| contract.at_least),
             now: (clocks == Clocks::ShardAndWall).then_some(context.now),
             ids_from: ids_from_of(context, self, candidate),
-            clock_ms: self.stamp_ms(context).filter(|_| clocks != Clocks::None),
+            clock_ms: self.clock_ms(context).filter(|_| clocks != Clocks::None),
             stream_rules: if is_of_streams {
                 RuleSet::of_cluster(context.cluster_version)
             } else {
@@ -298,9 +297,7 @@ fn sharding_of(context: &EngineContext<'_>, group: &Group, candidate: &Candidate
         return None;
     }
     let sharding = context.directory.get(group.name())?.contract.sharding();
-    let has_guests =
-        || context.cluster_version.has(Feature::AcrossShards) && command.concerns_guests(sharding);
-    (sharding.shards > 1 && (chooses_ids(candidate) || has_guests())).then_some(sharding)
+    (sharding.shards > 1 && (chooses_ids(candidate) || command.concerns_guests(sharding))).then_some(sharding)
 }
 
 fn chooses_ids(candidate: &Candidate<'_>) -> bool {
@@ -311,7 +308,7 @@ fn chooses_ids(candidate: &Candidate<'_>) -> bool {
 /// Number above which a command chooses IDs, so that a client of a deleted keyspace cannot act on those of its
 /// successor. A group uses fewer than a million IDs per second, so the first revision is high enough.
 fn ids_from_of(context: &EngineContext<'_>, group: &Group, candidate: &Candidate<'_>) -> Option<u64> {
-    if !chooses_ids(candidate) || !context.cluster_version.has(Feature::ContinuedIds) {
+    if !chooses_ids(candidate) {
         return None;
     }
     context.directory.get(group.name()).map(|keyspace| keyspace.revisions_from).filter(|from| *from > 0)

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{ClusterVersion, Feature, GroupId, SessionToken, limits::GROUPS_MAX};
+use types::{GroupId, SessionToken, limits::GROUPS_MAX};
 
 use super::LocalReplica;
 use crate::engine::EngineContext;
@@ -46,8 +46,7 @@ impl LocalReplica {
 
     /// Records the positions of a proposal that has entered the log.
     pub fn note_logged(&mut self, context: &EngineContext<'_>, batch: &SessionToken) {
-        // The audits of earlier releases have no delay.
-        if batch.is_empty() || !context.cluster_version.has(Feature::LeaderLists) {
+        if batch.is_empty() {
             return;
         }
         if self.logged.term != self.raft.term() || self.logged.covers.len() as u64 > GROUPS_MAX {

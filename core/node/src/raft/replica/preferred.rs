@@ -5,7 +5,7 @@
 //! its term, unless an operator pins another preferred leader meanwhile. Only a pinned leader takes over while a
 //! replica is copied, since the copy then begins again.
 
-use types::{ClusterVersion, Feature, NodeId, Role};
+use types::{NodeId, Role};
 
 use super::{
     LocalReplica,
@@ -47,10 +47,7 @@ impl Preference {
 
 impl LocalReplica {
     fn preferred_leader(&self, context: &EngineContext<'_>) -> Option<NodeId> {
-        context
-            .directory
-            .preferred_leader(self.id())
-            .filter(|_| context.cluster_version.has(Feature::LeaderLists))
+        context.directory.preferred_leader(self.id())
     }
 
     /// Moves the lead towards the preferred leader. `own_sync_us` is the typical time of this node's syncs.

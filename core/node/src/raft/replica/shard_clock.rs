@@ -9,7 +9,7 @@
 
 use keyspace::clock::{self, ClockEntry, DeadlineClock, Outage, Stamp};
 use storage::{ReadRows, StoreError};
-use types::{ClusterVersion, Entry, Feature, GroupId, Role};
+use types::{Entry, GroupId, Role};
 
 use super::LocalReplica;
 use crate::engine::EngineContext;
@@ -120,12 +120,6 @@ impl ShardClock {
         self.led.as_ref().map_or(0, |led| led.since_ms)
     }
 
-    /// Whether times are recorded in the log. A stamp proves the cluster's version to a node that has not learned it
-    /// yet. Such a node must log renewals too, since the next leader trusts the recorded ends.
-    pub fn is_logged(&self, context: &EngineContext<'_>) -> bool {
-        self.stamp.is_some() || context.cluster_version.has(Feature::ShardClock)
-    }
-
     /// Whether a stamp of this term is applied. Before that, the next leader's clock may be ahead of this clock.
     pub fn is_stamped_in(&self, term: u64) -> bool {
         self.stamp.is_some_and(|stamp| stamp.term == term)
@@ -222,14 +216,9 @@ impl LocalReplica {
         (self.raft.role() == Role::Leader).then_some(led.lost_time)
     }
 
-    /// The stamp for an entry that this node proposes now.
-    pub fn stamp_ms(&self, context: &EngineContext<'_>) -> Option<u64> {
-        self.clock_ms(context).filter(|_| self.clock.is_logged(context))
-    }
-
     /// Whether entries that need a stamp must wait, since this leader may not read the clock yet.
     pub fn awaits_clock(&self, context: &EngineContext<'_>) -> bool {
-        self.raft.role() == Role::Leader && self.clock.is_logged(context) && self.clock_ms(context).is_none()
+        self.raft.role() == Role::Leader && self.clock_ms(context).is_none()
     }
 
     /// Continues from the stamp in the replica's state, after a start or a snapshot.

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{ClusterVersion, Feature, GroupId, NodeId, Now, Role, contract::OnPartition};
+use types::{GroupId, NodeId, Now, Role, contract::OnPartition};
 use wire::message::{RaftKind, RaftMessage};
 
 use super::LocalReplica;
@@ -190,7 +190,6 @@ impl LocalReplica {
     fn may_offer_sleep(&self, context: &EngineContext<'_>) -> bool {
         context.now.mono_ms >= self.sleep.unchanged_since_ms + IDLE_AFTER_MS
             && self.id() != GroupId::META
-            && context.cluster_version.has(Feature::LeaderLists)
             && self.raft.is_settled()
             && !self.is_replaced()
             && self.is_at_goal(context)

@@ -22,7 +22,7 @@ impl LastMark {
 impl LocalReplica {
     /// The mark for an entry that this node proposes now, if the entry may change keys.
     pub fn due_mark_ms(&self, context: &EngineContext<'_>) -> Option<u64> {
-        if self.id() == GroupId::META || !self.clock.is_logged(context) {
+        if self.id() == GroupId::META {
             return None;
         }
         let last = self.last_mark.0.filter(|(term, _)| *term == self.raft.term());

@@ -18,7 +18,7 @@ const STAMP_OFTEN_MS: u64 = 1_000;
 impl Group {
     /// Proposes a [`ClockEntry`] if this node leads and has something to record. Returns whether it did.
     pub(in crate::raft) fn record_clock(&mut self, context: &EngineContext<'_>) -> Result<bool, StoreError> {
-        let Some(now_ms) = self.stamp_ms(context) else { return Ok(false) };
+        let Some(now_ms) = self.clock_ms(context) else { return Ok(false) };
         let term = self.raft.term();
         self.replica.clock.note_leader(term, context.now.mono_ms);
         let Some(StampCheck { is_due: is_check_due, outage }) = self.clock.stamp_check(now_ms) else {

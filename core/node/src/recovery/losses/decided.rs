@@ -20,7 +20,7 @@ use crate::{
 impl OldDisk<'_> {
     /// Finishes the parts of the lost decisions in memory, so that the list has their keys and records.
     pub(super) fn finish_decided(&mut self) -> Result<(), Fatal> {
-        let stream_rules = RuleSet::of_cluster(inspect::cluster_version(&self.state.store)?);
+        let stream_rules = RuleSet::of_recorded(inspect::cluster_version(&self.state.store)?);
         for KeyspaceInfo { group: first, contract, .. } in Vec::from_iter(self.served().cloned()) {
             let store = &mut self.state.store;
             let groups = (0..contract.shards).map(|shard| first.shard(shard));

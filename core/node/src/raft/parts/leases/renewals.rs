@@ -118,10 +118,7 @@ impl Leases {
         let needed_ms =
             replica.clock.at(asked_ms).saturating_add(lease.ttl_ms).saturating_add(DRIFT_MARGIN_MS);
         let is_covered = lease.ends_ms >= Some(needed_ms) && replica.clock.is_stamped_in(replica.raft.term());
-        if is_covered
-            || !replica.clock.is_logged(context)
-            || types::has_bug!(context.has_bug(types::Planted::RenewalNotLogged))
-        {
+        if is_covered || types::has_bug!(context.has_bug(types::Planted::RenewalNotLogged)) {
             return false;
         }
         types::mark!("renewal_logged");

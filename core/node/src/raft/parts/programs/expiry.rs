@@ -13,7 +13,7 @@ use keyspace::{
 };
 use redis::DueStep;
 use storage::{Store, StoreError};
-use types::{ClusterVersion, Feature, GroupId};
+use types::GroupId;
 
 use super::{Programs, reads::ShardContext};
 use crate::{
@@ -126,11 +126,7 @@ impl Programs {
         replica: &mut LocalReplica,
     ) -> Result<(), StoreError> {
         let is_needed = self.queued() > 0 || self.has_deadlines();
-        if self.cleanup.shows_records
-            || !is_needed
-            || !context.cluster_version.has(Feature::ShownRecords)
-            || context.room() < SpaceLevel::Freeing
-        {
+        if self.cleanup.shows_records || !is_needed || context.room() < SpaceLevel::Freeing {
             return Ok(());
         }
         let Some(keyspace) = context.directory.get(replica.name()) else { return Ok(()) };
@@ -209,7 +205,7 @@ impl Programs {
         let index = replica.raft.last_index() + 1;
         let command = Command::Program(ProgramEntry { index, changes, origin: None });
         let terms = Terms {
-            clock_ms: replica.stamp_ms(context),
+            clock_ms: replica.clock_ms(context),
             mark_ms: replica.due_mark_ms(context),
             limits: context.entry_limits(replica.id(), &command),
             ..Terms::default()

@@ -13,8 +13,8 @@ use raft_group::{ProposalPosition, ProposeError};
 use redis::{Context, Program, ProgramLimits, ProgramOutcome, ProgramResult};
 use storage::{ReadRows, StoreError};
 use types::{
-    ClusterVersion, Feature, LeaseId, LogPosition, Problem, SessionToken,
-    limits::{OLD_PROGRAM_CHANGES_MAX, PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX, REDIS_VALUE_BYTES_MAX},
+    LeaseId, LogPosition, Problem, SessionToken,
+    limits::{PROGRAM_BYTES_MAX, PROGRAM_CHANGES_MAX, REDIS_VALUE_BYTES_MAX},
 };
 
 use super::{
@@ -39,8 +39,6 @@ use crate::{
 const LOGGED_RESULT_BYTES_MAX: usize = REDIS_VALUE_BYTES_MAX + 64 * 1024;
 /// Estimated work of applying one change to the pending rows, and later to the store.
 const CHANGE_US: u64 = 8;
-/// Size of the changes that fits into the smallest segment of the log, in releases before cluster version 11.
-const ENTRY_BYTES_MIN: usize = 5 * 1024 * 1024;
 
 /// Most work that is charged for a trial, in microseconds. A trial ends near its limit, so a far higher estimate is for
 /// work that was not done.
@@ -347,7 +345,7 @@ impl ProgramBatch {
             quota_bytes: replica.quota_bytes(context),
             limits: context.entry_limits(group_id, command),
             fence: request.options.fence.clone(),
-            clock_ms: replica.stamp_ms(context),
+            clock_ms: replica.clock_ms(context),
             mark_ms: replica.due_mark_ms(context).filter(|_| !self.is_marked),
             ..Terms::default()
         };
@@ -376,24 +374,13 @@ fn without_running(result: ProgramResult) -> ProgramRun {
 
 /// The limits of a program's final run at this leader.
 pub(super) fn limits_of(context: &EngineContext<'_>, work_us: u64) -> ProgramLimits {
-    let is_new = context.cluster_version.has(Feature::LargePrograms);
-    let changes = if is_new { PROGRAM_CHANGES_MAX } else { OLD_PROGRAM_CHANGES_MAX };
     ProgramLimits {
         work_us,
         is_trial: false,
-        changes,
-        entry_bytes: entry_bytes_max(context),
+        changes: PROGRAM_CHANGES_MAX,
+        entry_bytes: PROGRAM_BYTES_MAX,
         cluster_version: context.cluster_version,
     }
-}
-
-/// Largest size of an entry's changes and result. The entry must fit into a frame, and into a segment of the log.
-fn entry_bytes_max(context: &EngineContext<'_>) -> usize {
-    if context.cluster_version.has(Feature::LargeValues) {
-        return PROGRAM_BYTES_MAX;
-    }
-    // Half of a segment leaves room for the result and for the frames of other groups.
-    (context.config.limits.segment_bytes as usize / 2).clamp(ENTRY_BYTES_MIN, PROGRAM_BYTES_MAX)
 }
 
 /// The origin for the entry of a forwarded program. A result that cannot reach the peer prevents the entry.
@@ -408,7 +395,7 @@ fn origin(
     if encoded.len() > limit {
         return Err(problems::too_long_to_forward(encoded.len(), limit, context.config.node));
     }
-    let room = entry_bytes_max(context).saturating_sub(changes.iter().map(redis::encoded_bytes).sum());
+    let room = PROGRAM_BYTES_MAX.saturating_sub(changes.iter().map(redis::encoded_bytes).sum());
     let result =
         if encoded.len() <= room.min(LOGGED_RESULT_BYTES_MAX) { encoded.into() } else { Bytes::new() };
     Ok(Some(Origin { node: peer.from, boot: peer.boot, number: peer.id, result }))

@@ -112,7 +112,7 @@ impl Streams {
             self.ticks.proposed = None;
             return Ok(());
         }
-        let clock_ms = replica.stamp_ms(context);
+        let clock_ms = replica.clock_ms(context);
         let (term, ticks) = (replica.raft.term(), &mut self.ticks);
         match ticks.proposed {
             Some(proposed) if proposed > (term, context.store.state(group_id).applied_index) => {
