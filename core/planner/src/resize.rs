@@ -28,8 +28,8 @@ pub struct Resize {
     pub add: Vec<NodeId>,
     /// The nodes that leave.
     pub remove: Vec<NodeId>,
-    /// The present data nodes; `None` if the cluster's version allows none.
-    pub data_nodes: Option<BTreeSet<NodeId>>,
+    /// The present data nodes.
+    pub data_nodes: BTreeSet<NodeId>,
 }
 
 /// Prediction for a change of the nodes.
@@ -59,7 +59,7 @@ impl Resize {
         faults: &Faults,
         shards: &[ShardReplicas],
     ) -> Result<ResizePlan, FaultError> {
-        let data_nodes = self.data_nodes.clone().unwrap_or_default();
+        let data_nodes = self.data_nodes.clone();
         let known = || format!("the voters are {}", list(voters.iter()));
         if let Some(node) =
             self.remove.iter().find(|node| !voters.contains(node) && !data_nodes.contains(node))
@@ -86,7 +86,6 @@ impl Resize {
             reports,
             full: faults.full.clone(),
             shards: shards.to_vec(),
-            has_placement: self.data_nodes.is_some(),
             ..ChangeFacts::default()
         };
         Ok(match self.topology_after(voters, faults, &facts) {
@@ -140,7 +139,7 @@ impl Resize {
             let running = voters
                 .iter()
                 .chain(&self.add)
-                .chain(self.data_nodes.iter().flatten())
+                .chain(&self.data_nodes)
                 .copied()
                 .filter(|node| !faults.is_down(*node));
             running.filter(|node| !faults.cut.contains(&pair(*from, *node))).collect::<BTreeSet<NodeId>>()
@@ -163,7 +162,7 @@ impl Resize {
         }
         let founders: Vec<NodeId> = voters.iter().copied().collect();
         let mut topology = Topology::founding(&founders);
-        for node in self.data_nodes.iter().flatten() {
+        for node in &self.data_nodes {
             topology = joined(&topology, *node, true, facts)?;
         }
         // The operator accepts each risk that a flag can accept.
@@ -175,7 +174,7 @@ impl Resize {
         let mut leaving = self.remove.iter().copied();
         for &node in &self.add {
             let old = leaving.next();
-            let lacks_place = facts.has_placement && !topology.has_unclaimed_place();
+            let lacks_place = !topology.has_unclaimed_place();
             let is_data = old.map_or(lacks_place, |old| topology.is_data(old));
             let replacement =
                 old.map(|old| TopologyChange::Replace { node: old, with: node, departure: departure(old) });
@@ -248,7 +247,7 @@ mod tests {
     }
 
     fn plan(voters: &[u64], add: &[u64], remove: &[u64], faults: &Faults) -> ResizePlan {
-        Resize { add: nodes(add), remove: nodes(remove), data_nodes: None }
+        Resize { add: nodes(add), remove: nodes(remove), data_nodes: BTreeSet::new() }
             .plan(&nodes(voters), faults, &[])
             .unwrap()
     }
@@ -267,7 +266,7 @@ mod tests {
     fn two_lost_disks_of_five_are_judged_for_each_shard() {
         let (five, faults) =
             (nodes(&[0, 1, 2, 3, 4]), Faults { destroyed: nodes(&[1, 2]), ..Faults::default() });
-        let shrink = Resize { add: Vec::new(), remove: nodes(&[1, 2]), data_nodes: None };
+        let shrink = Resize { add: Vec::new(), remove: nodes(&[1, 2]), data_nodes: BTreeSet::new() };
         let says = shrink.plan(&five, &faults, &carts(3, &faults)).unwrap().says.join(" ");
         assert!(says.contains("needs --accept-data-loss. Keyspace carts"), "{says}");
         let mut moving = carts(5, &faults);
@@ -281,7 +280,7 @@ mod tests {
 
     #[test]
     fn an_eighth_node_and_the_successor_of_a_data_node_are_data_nodes() {
-        let resize = Resize { add: nodes(&[8, 9]), remove: nodes(&[7]), data_nodes: Some(nodes(&[7])) };
+        let resize = Resize { add: nodes(&[8, 9]), remove: nodes(&[7]), data_nodes: nodes(&[7]) };
         let seven = nodes(&[0, 1, 2, 3, 4, 5, 6]);
         let plan = resize.plan(&seven, &Faults::default(), &[]).unwrap();
         assert_eq!((plan.voters, plan.data_nodes), (seven, nodes(&[8, 9])), "{:?}", plan.says);
@@ -293,7 +292,7 @@ mod tests {
         let contract = Contract { placement: types::contract::Placement::Balanced, ..Contract::default() };
         let shards =
             [ShardReplicas::settled("big", types::GroupId::of_keyspace(1), contract, nodes(&[0, 1, 2]))];
-        let grow = Resize { add: nodes(&[3]), remove: Vec::new(), data_nodes: Some(BTreeSet::new()) };
+        let grow = Resize { add: nodes(&[3]), remove: Vec::new(), data_nodes: BTreeSet::new() };
         let says_so =
             |faults| grow.plan(&three, &faults, &shards).unwrap().says.iter().any(|it| it == FULL_DISKS_STAY);
         assert_eq!([full, Faults::default()].map(says_so), [true, false]);
@@ -346,8 +345,11 @@ mod tests {
         let (none, seven) = (Faults::default(), [0, 1, 2, 3, 4, 5, 6]);
         assert!(plan(&[0], &[1, 2], &[], &none).accepted);
         assert!(plan(&[0, 1, 2], &[], &[2], &none).says[1].contains("--below-three"));
-        assert!(!plan(&seven, &[7], &[], &none).accepted && plan(&seven, &[7], &[0], &none).accepted);
-        let shrink = Resize { add: Vec::new(), remove: nodes(&[3]), data_nodes: None };
+        assert!(
+            plan(&seven, &[7], &[], &none).voters.len() == seven.len()
+                && plan(&seven, &[7], &[0], &none).accepted
+        );
+        let shrink = Resize { add: Vec::new(), remove: nodes(&[3]), data_nodes: BTreeSet::new() };
         let fixed = shrink.plan(&nodes(&[0, 1, 2, 3]), &none, &carts(4, &none)).unwrap();
         assert!(fixed.says[0].contains("\"carts\" has 4 replicas"), "{:?}", fixed.says);
         assert!(shrink.plan(&nodes(&[0, 1, 2]), &none, &[]).is_err());

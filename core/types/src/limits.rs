@@ -129,8 +129,6 @@ pub const VOTERS_MAX: usize = 7;
 
 /// Most nodes and invitations that a cluster grows to, including learners and nodes that leave.
 pub const NODES_MAX: usize = 64;
-/// The same limit without [`crate::Feature::Placement`].
-pub const OLD_NODES_MAX: usize = 16;
 
 /// Fewest replicas of a balanced shard, and their default number. With fewer, a dead node could not be replaced.
 pub const PLACED_REPLICAS_MIN: u32 = 3;

@@ -201,7 +201,7 @@ async fn resize(
 ) -> Result<Option<ResizePlan>, Failure> {
     let distinct =
         |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>().into_iter().collect();
-    let mut resize = Resize { add: distinct(&args.add), remove: distinct(&args.remove), data_nodes: None };
+    let mut resize = Resize { add: distinct(&args.add), remove: distinct(&args.remove), ..Resize::default() };
     let all: BTreeSet<NodeId> =
         cluster.nodes.iter().chain(&cluster.learners).chain(&resize.add).copied().collect();
     faults.check(&all).map_err(wrong)?;
@@ -213,7 +213,7 @@ async fn resize(
         return Err(Failure::usage(format!("node {node} is a standby node, and counts for no quorum"))
             .next("see `quorate node remove N --dry-run`, or `quorate standby switch --dry-run`"));
     }
-    resize.data_nodes = Some(cluster.data_nodes.clone());
+    resize.data_nodes.clone_from(&cluster.data_nodes);
     let size = cluster.nodes.len() as u32;
     for (name, contract) in &mut cluster.contracts {
         let is_fixed =

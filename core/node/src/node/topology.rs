@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use types::{
-    ClusterVersion, DiskId, Feature, GroupId, NodeId, Now, Replica, ReplicaId, Role, Topology,
+    DiskId, GroupId, NodeId, Now, Replica, ReplicaId, Role, Topology,
     contract::Replication,
     topology::{ChangeFacts, NodeReport, NodeState, TopologyChange},
 };
@@ -95,8 +95,7 @@ impl Node {
 
     /// Binds an empty disk if it has an invitation. The driver repeats the input until the disk is bound.
     pub(super) fn on_applicant(&mut self, now: Now, node: NodeId, disk: DiskId, invitation: u64) {
-        let has_placement = self.cluster_version().has(Feature::Placement);
-        let facts = ChangeFacts { wall_ms: now.wall_ms, has_placement, ..ChangeFacts::default() };
+        let facts = ChangeFacts { wall_ms: now.wall_ms, ..ChangeFacts::default() };
         let known = self.directory.topology();
         let bound = known.changed(&TopologyChange::Bind { node, disk, invitation }, &facts);
         if let Some(bound) = bound.ok().filter(|bound| bound != &**known) {
@@ -152,7 +151,6 @@ impl Node {
             obstacles: self.departure_obstacles(now),
             reachable,
             members: informed.map(|group| (group.id(), group.raft().members().clone())).collect(),
-            has_placement: self.cluster_version().has(Feature::Placement),
             standby_lag_ms: self.standby_time_ms().map(|time_ms| now.wall_ms.saturating_sub(time_ms)),
             unknown_from: Some(self.directory.topology().next_replica),
             ..ChangeFacts::default()

@@ -137,11 +137,6 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster whose nodes run a release that knows only the first cluster version.
-    pub fn of_first_version(size: u64) -> Cluster {
-        Cluster::knowing(versions::FIRST, size, Limits::default())
-    }
-
     /// A cluster whose nodes run a release that knows no cluster version above this one.
     pub fn knowing(version: u32, size: u64, limits: Limits) -> Cluster {
         let mut cluster = Cluster::unborn(size, limits);

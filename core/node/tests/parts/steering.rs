@@ -8,7 +8,7 @@ use proptest::{collection::vec, prelude::*};
 use types::{
     Contract, DiskId, ErrorCode, GroupId, NodeId, Problem, Replica, Topology,
     contract::{Ack, Replication},
-    limits::{INVITATION_MS, NODES_MAX, OLD_NODES_MAX, VOTERS_MAX},
+    limits::{INVITATION_MS, NODES_MAX, VOTERS_MAX},
     members::is_majority,
     topology::{ChangeFacts, Departure, NodeAddresses, NodeReport, NodeState, TopologyChange},
 };
@@ -21,18 +21,12 @@ struct Cluster {
     topology: Topology,
     silent: BTreeSet<NodeId>,
     wall_ms: u64,
-    has_placement: bool,
 }
 
 impl Cluster {
     fn new(founders: u64) -> Cluster {
         let founders: Vec<NodeId> = (0..founders).map(NodeId).collect();
-        Cluster {
-            topology: Topology::founding(&founders),
-            silent: BTreeSet::new(),
-            wall_ms: 0,
-            has_placement: false,
-        }
+        Cluster { topology: Topology::founding(&founders), silent: BTreeSet::new(), wall_ms: 0 }
     }
 
     /// The reports of all running nodes, which have completed everything.
@@ -53,13 +47,7 @@ impl Cluster {
     fn facts(&self) -> ChangeFacts {
         let reports = self.reports();
         let reachable = reports.keys().copied().collect();
-        ChangeFacts {
-            wall_ms: self.wall_ms,
-            has_placement: self.has_placement,
-            reachable,
-            reports,
-            ..ChangeFacts::default()
-        }
+        ChangeFacts { wall_ms: self.wall_ms, reachable, reports, ..ChangeFacts::default() }
     }
 
     /// The facts of a cluster with a leaderless keyspace of 64 shards.
@@ -89,6 +77,13 @@ impl Cluster {
     fn join(&mut self, node: u64) {
         self.change(&add(node, false, 7)).unwrap();
         self.change(&bind(node, node as u8, 7)).unwrap();
+    }
+
+    /// Names a successor before it joins, since it would otherwise become a data node of a full cluster.
+    fn succeed(&mut self, old: u64, node: u64, departure: Departure) {
+        for change in [add(node, false, 7), replace(old, node, departure), bind(node, node as u8, 7)] {
+            self.change(&change).unwrap();
+        }
     }
 
     fn next(&self, reports: &BTreeMap<NodeId, NodeReport>) -> Option<Topology> {
@@ -225,8 +220,7 @@ fn a_new_disk_is_bound_under_a_new_id_after_the_lost_disk_is_removed() {
 fn two_successors_of_one_node_do_not_exceed_the_limit_of_voters() {
     let mut cluster = Cluster::new(7);
     for node in [7, 8] {
-        cluster.join(node);
-        cluster.change(&replace(6, node, RUNNING)).unwrap();
+        cluster.succeed(6, node, RUNNING);
     }
     cluster.settle();
     assert_eq!(cluster.in_state(NodeState::Active), [0, 1, 2, 3, 4, 5, 7]);
@@ -237,8 +231,7 @@ fn two_successors_of_one_node_do_not_exceed_the_limit_of_voters() {
 fn a_cluster_above_the_limit_of_voters_can_replace_a_lost_node() {
     let mut cluster = Cluster::new(9);
     cluster.silent.insert(NodeId(8));
-    cluster.join(9);
-    cluster.change(&replace(8, 9, LOST)).unwrap();
+    cluster.succeed(8, 9, LOST);
     cluster.settle();
     assert_eq!(cluster.topology.size(), 9);
 }
@@ -316,7 +309,7 @@ fn the_cluster_chooses_no_number_twice() {
 
 #[test]
 fn nodes_beyond_the_voters_are_data_nodes_up_to_the_limit() {
-    let mut cluster = Cluster { has_placement: true, ..Cluster::new(3) };
+    let mut cluster = Cluster::new(3);
     (3..64).for_each(|node| cluster.join(node));
     cluster.settle();
     assert_eq!(cluster.in_state(NodeState::Data), Vec::from_iter(7..64));
@@ -362,14 +355,14 @@ fn happen(cluster: &mut Cluster, serial: u8, event: Event) -> Option<TopologyCha
     let departure = Departure { is_lost: flag, accepts_data_loss: true, allows_below_three };
     let invitation = u64::from(serial);
     match kind {
-        2 if cluster.has_placement => {
+        2 => {
             return Some(TopologyChange::AddData {
                 node: NodeId(node),
                 addresses: addresses(node),
                 invitation,
             });
         }
-        0..=2 => return Some(add(node, flag, invitation)),
+        0..=1 => return Some(add(node, flag, invitation)),
         3..=6 => {
             let invitations = &cluster.topology.invitations;
             let (invited, open) = invitations.iter().nth(node as usize % invitations.len().max(1))?;
@@ -427,10 +420,9 @@ proptest! {
     #[test]
     fn every_history_keeps_the_rules_and_ends(
         founders in 1..=VOTERS_MAX as u64,
-        has_placement in any::<bool>(),
         events in vec((0..26_u8, 0..10_u64, 0..10_u64, any::<bool>(), any::<bool>()), 0..200),
     ) {
-        let mut cluster = Cluster { has_placement, ..Cluster::new(founders) };
+        let mut cluster = Cluster::new(founders);
         for (serial, event) in (1..=u8::MAX).zip(events) {
             let (before, had_majority) = (cluster.topology.clone(), cluster.has_majority());
             if let Some(change) = happen(&mut cluster, serial, event) {
@@ -441,7 +433,6 @@ proptest! {
                 }
             }
             check_succession(&before, &cluster.topology);
-            prop_assert!(has_placement || cluster.topology.nodes.len() <= OLD_NODES_MAX);
             if had_majority && cluster.topology != before {
                 prop_assert!(cluster.has_majority(), "{:?} lost the majority", event);
             }

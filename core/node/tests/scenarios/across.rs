@@ -275,10 +275,9 @@ fn copies_of_a_waiting_request_make_no_attempts() {
 }
 
 #[test]
-fn earlier_versions_and_other_apis_keep_their_refusal() {
-    for (version, options) in [(9, crossing()), (10, Options::default())] {
-        let (mut cluster, _) = bank(Cluster::knowing(version, 1, Limits::default()));
-        let refused = call_with(&mut cluster, AT, "bank", Op::Command(add(&[0, 1])), options).unwrap_err();
-        assert_eq!((refused.code, refused.applied), (ErrorCode::InvalidArgument, Applied::NotApplied));
-    }
+fn other_apis_keep_their_refusal() {
+    let (mut cluster, _) = bank(Cluster::new(1, Limits::default()));
+    let refused =
+        call_with(&mut cluster, AT, "bank", Op::Command(add(&[0, 1])), Options::default()).unwrap_err();
+    assert_eq!((refused.code, refused.applied), (ErrorCode::InvalidArgument, Applied::NotApplied));
 }

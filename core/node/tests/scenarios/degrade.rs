@@ -11,10 +11,10 @@ use node::{
     CatalogOp, ContractChange, Op, Options, Reply, ReplyBody,
     degrade::{Lookup, LookupAnswer, WriteState},
 };
-use types::{Contract, ErrorCode, Limits, NodeId, SessionToken, contract::OnPartition};
+use types::{Limits, NodeId, SessionToken};
 use values::{Body, Operation, codec::decode_value};
 
-use super::keyspaces::{call, call_with};
+use super::keyspaces::call_with;
 use crate::cluster::{Cluster, get, put};
 
 const NODES: u64 = 5;
@@ -26,15 +26,6 @@ fn scripts() {
             Shop::new(Limits { idempotency_keys_max: 4, caps_idempotency_keys: true, ..Limits::default() });
         scripts::beside(script, |line| shop.step(&line.split_whitespace().collect::<Vec<_>>()))
     });
-}
-
-#[test]
-fn a_cluster_of_an_earlier_version_rejects_the_contract() {
-    let mut cluster = Cluster::of_first_version(3);
-    let at = cluster.elect();
-    let contract = Contract { on_partition: OnPartition::Degrade, ..Contract::default() };
-    let created = call(&mut cluster, at, "shop", Op::Catalog(CatalogOp::Create(contract)));
-    assert_eq!(created.unwrap_err().code, ErrorCode::UnsupportedVersion);
 }
 
 /// Such a session has version vectors and no index, and the log entry has a place only for indexes.

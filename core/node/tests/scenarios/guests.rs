@@ -6,15 +6,15 @@ use keyspace::{
     restore::RestoredLease,
 };
 use node::{CatalogOp, Op, ReplyBody};
-use types::{Contract, ErrorCode, Feature, LeaseId, Limits, NodeId, Sharding};
+use types::{Contract, LeaseId, Limits, NodeId, Sharding};
 
 use super::keyspaces::call;
 use crate::cluster::Cluster;
 
 const SHARDS: u32 = 2;
 
-fn sharded(version: u32) -> Cluster {
-    let mut cluster = Cluster::knowing(version, 3, Limits::default());
+fn sharded() -> Cluster {
+    let mut cluster = Cluster::new(3, Limits::default());
     let at = cluster.elect();
     let contract = Contract { shards: SHARDS, ..Contract::default() };
     call(&mut cluster, at, "wide", Op::Catalog(CatalogOp::Create(contract))).unwrap();
@@ -59,7 +59,7 @@ fn exists(cluster: &mut Cluster, number: u64, shard: u32) -> bool {
 
 #[test]
 fn many_leases_with_guests_expire_together() {
-    let mut cluster = sharded(Feature::AcrossShards.since());
+    let mut cluster = sharded();
     for number in 1..=150 {
         cluster.ask_keyspace(NodeId(0), "wide", Op::Command(grant(number, 3_000)), 1_000);
     }
@@ -76,7 +76,7 @@ fn many_leases_with_guests_expire_together() {
 
 #[test]
 fn an_expiry_waits_for_a_held_key() {
-    let mut cluster = sharded(Feature::AcrossShards.since());
+    let mut cluster = sharded();
     run(&mut cluster, grant(1, 300));
     run(&mut cluster, put(1, 0));
     let groups = cluster.machines[&NodeId(0)].node.keyspace_groups("wide").unwrap();
@@ -94,7 +94,7 @@ fn an_expiry_waits_for_a_held_key() {
 
 #[test]
 fn a_restored_guest_registers_again_or_ends() {
-    let mut cluster = sharded(Feature::AcrossShards.since());
+    let mut cluster = sharded();
     let step = |restore| Command::Restore { shard: 1, restore };
     run(&mut cluster, step(Restore::Begin { revision: 1_000, replaces: false }));
     let guests =
@@ -111,13 +111,4 @@ fn a_restored_guest_registers_again_or_ends() {
     assert_eq!([1, 2].map(|number| exists(&mut cluster, number, 1)), [true, false]);
     run(&mut cluster, Command::Lease(LeaseCommand::Revoke { id: id(1) }));
     assert!(!exists(&mut cluster, 1, 1));
-}
-
-#[test]
-fn a_lease_has_keys_of_one_shard_until_the_upgrade_is_finalized() {
-    let mut cluster = sharded(Feature::AcrossShards.since() - 1);
-    run(&mut cluster, grant(1, 60_000));
-    let refusal = call(&mut cluster, NodeId(0), "wide", Op::Command(put(1, 1))).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::InvalidArgument);
-    assert!(refusal.next_step.contains("quorate upgrade finalize"), "{refusal:?}");
 }

@@ -3,7 +3,7 @@
 use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer};
 use node::{CatalogOp, Op, Options, ReplyBody};
 use types::{
-    Applied, Contract, ErrorCode, Feature, Guarantee, Limits, NodeId, SessionToken,
+    Applied, Contract, ErrorCode, Guarantee, Limits, NodeId, SessionToken,
     contract::{Ack, Copies, OnPartition, Read, Replication, Values},
 };
 use values::{Body, Operation, Part, ReadResult};
@@ -357,8 +357,8 @@ fn requests_of_single_keys_go_together_and_copies_are_counted() {
 }
 
 /// Grows one value by concurrent writes, and returns whether the replicas agree after each round.
-fn agreement_on_growing_value<const ROUNDS: usize>(version: u32, segment_bytes: u64) -> [bool; ROUNDS] {
-    let mut cluster = Cluster::knowing(version, 3, Limits { segment_bytes, ..Limits::default() });
+fn agreement_on_growing_value<const ROUNDS: usize>(segment_bytes: u64) -> [bool; ROUNDS] {
+    let mut cluster = Cluster::new(3, Limits { segment_bytes, ..Limits::default() });
     cluster.elect();
     let contract = accepting(Values::Siblings);
     created(call(&mut cluster, NodeId(0), "l", Op::Catalog(CatalogOp::Create(contract))));
@@ -389,25 +389,17 @@ fn agreement_on_growing_value<const ROUNDS: usize>(version: u32, segment_bytes: 
 
 #[test]
 fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
-    assert_eq!(agreement_on_growing_value(Feature::LeaderlessPieces.since() - 1, 16 << 20), [true; 4]);
-}
-
-#[test]
-fn a_merged_value_longer_than_a_segment_of_the_log_stops_no_node_before_the_upgrade() {
-    assert_eq!(
-        agreement_on_growing_value(Feature::LeaderlessPieces.since() - 1, 6_307_840),
-        [true, true, false]
-    );
+    assert_eq!(agreement_on_growing_value(16 << 20), [true; 4]);
 }
 
 #[test]
 fn a_merged_value_longer_than_a_segment_of_the_log_is_replicated() {
-    assert_eq!(agreement_on_growing_value(Feature::LeaderlessPieces.since(), 6_307_840), [true; 3]);
+    assert_eq!(agreement_on_growing_value(6_307_840), [true; 3]);
 }
 
 #[test]
 fn a_merged_value_that_nearly_fills_a_segment_of_the_log_is_replicated() {
-    assert_eq!(agreement_on_growing_value(Feature::LeaderlessPieces.since() - 1, 7 << 20), [true; 3]);
+    assert_eq!(agreement_on_growing_value(7 << 20), [true; 3]);
 }
 
 /// Time that a quorum write at node 0 takes.

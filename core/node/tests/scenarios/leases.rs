@@ -96,15 +96,13 @@ fn fenced(cluster: &mut Cluster, at: NodeId, op: Op, name: &str, token: u64) -> 
 }
 
 #[test]
-fn a_waiter_skips_a_revision_once_the_cluster_version_allows_it() {
-    for (version, step) in [(8, 1), (9, 2)] {
-        let mut cluster = Cluster::knowing(version, 3, Limits::default());
-        let [follower, _] = others(cluster.elect());
-        let lease = grant(&mut cluster, follower, 60_000);
-        let first = acquired(&cluster.call(follower, acquire("job", LockLease::Ttl(TTL_MS))));
-        let second = acquired(&cluster.call(follower, acquire("job", LockLease::Lease(lease))));
-        assert_eq!(second.token, first.token + step, "at version {version}");
-    }
+fn a_waiter_skips_a_revision() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let [follower, _] = others(cluster.elect());
+    let lease = grant(&mut cluster, follower, 60_000);
+    let first = acquired(&cluster.call(follower, acquire("job", LockLease::Ttl(TTL_MS))));
+    let second = acquired(&cluster.call(follower, acquire("job", LockLease::Lease(lease))));
+    assert_eq!(second.token, first.token + 2);
 }
 
 fn others(leader: NodeId) -> [NodeId; 2] {

@@ -290,20 +290,6 @@ fn a_creation_and_a_removal_that_exclude_each_other_do_not_both_succeed() {
 }
 
 #[test]
-fn placement_waits_for_the_upgrade() {
-    let mut cluster = Cluster::knowing(8, 3, Limits::default());
-    cluster.elect();
-    let data =
-        TopologyChange::AddData { node: NodeId(3), addresses: NodeAddresses::default(), invitation: 1 };
-    let orders = [PlacerOp::Hold(true), PlacerOp::Place { replicas: None }]
-        .map(|op| Op::Catalog(CatalogOp::Placer(op)));
-    for op in [balanced(1, None), change_op(data)].into_iter().chain(orders) {
-        assert_eq!(cluster.call(AT, op).unwrap_err().code, ErrorCode::UnsupportedVersion);
-    }
-    assert!(order(&mut cluster, "", PlacerOp::Show).unwrap().is_settled);
-}
-
-#[test]
 fn a_single_shard_takes_a_preferred_leader_only_once_it_is_placed() {
     let mut cluster = Cluster::new(3, Limits::default());
     cluster.elect();

@@ -194,14 +194,6 @@ fn slow_scripts_leave_time_for_ticks_and_for_other_keyspaces() {
 }
 
 #[test]
-fn programs_need_their_cluster_version() {
-    let mut cluster = Cluster::knowing(Feature::RedisPrograms.since() - 1, 1, Limits::default());
-    let at = cluster.elect();
-    let problem = cluster.call(at, run("INCR n")).expect_err("a node could not read the entry");
-    assert_eq!((problem.code, problem.applied), (ErrorCode::UnsupportedVersion, Applied::NotApplied));
-}
-
-#[test]
 fn a_watch_does_not_miss_a_transient_key_of_an_earlier_leader() {
     let (mut cluster, leader, [follower, _]) = three(Limits::default());
     let watch = |cluster: &mut Cluster| {

@@ -19,7 +19,7 @@ use stream::{
     batch::Header,
 };
 use types::{
-    Contract, DiskId, ErrorCode, Feature, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role, Topology,
+    Contract, DiskId, ErrorCode, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role, Topology,
     contract::{Read, Replication},
     limits::WATCH_BUFFER_BYTES_MAX,
 };
@@ -406,25 +406,6 @@ fn keyspaces_without_a_log_continue() {
         call(&mut cluster, followers[0], "k", put("new", "2")).expect("one node is a quorum");
         assert!(!cluster.machines[&followers[0]].node.topology().is_moving, "{replication}");
     }
-}
-
-#[test]
-fn a_recovery_raises_the_cluster_version() {
-    let (mut cluster, leader, _) =
-        with_key(Cluster::knowing(Feature::NodeChanges.since() - 1, 3, Limits::default()));
-    let disks = Disks::stop(&mut cluster);
-    disks.apply(leader, &disks.plan(&[leader]).expect("a majority is lost")).expect("it is applied");
-    let refused = cluster.recover(leader, &disks.0[&leader]).map(drop);
-    assert_eq!(
-        refused,
-        Err(node::Fatal::ClusterVersion {
-            found: Feature::NodeChanges.since(),
-            newest: Feature::NodeChanges.since() - 1
-        })
-    );
-    cluster.knows.clear();
-    disks.start(&mut cluster, &[leader]);
-    assert!(has_key(&mut cluster, leader, "default", "kept"));
 }
 
 #[test]

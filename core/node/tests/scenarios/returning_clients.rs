@@ -10,7 +10,7 @@ use stream::{
     JobToken, NewRecord, OffsetCompare, Partition, Producer, Purpose, Refusal, Relation, Take, Transactional,
     TxnPart, TxnStep, batch,
 };
-use types::{Contract, ErrorCode, Feature, Limits, NodeId, Problem, contract::OnPartition};
+use types::{Contract, ErrorCode, Limits, NodeId, Problem, contract::OnPartition};
 
 use super::{
     keyspaces::{call, created},
@@ -366,18 +366,6 @@ fn only_a_commit_that_names_its_transaction_is_confirmed_again() {
         assert_eq!(shop.change(join(Transactional { producer, ..by })), Err(Refusal::UnknownProducer));
         assert!(shop.producer(init(Some(producer))).id > producer.id);
     }
-}
-
-#[test]
-fn a_recovery_before_the_upgrade_keeps_the_effects_of_earlier_releases() {
-    let cluster = Cluster::knowing(Feature::RecoveryGaps.since() - 1, 3, Limits::default());
-    let mut shop = Shop::open(cluster, Contract::default());
-    let producer = shop.producer(Change::NewProducer);
-    shop.produce(producer, 0).expect("it is kept");
-    shop.lose_from_now();
-    let next = shop.recover_at(1);
-    assert_eq!(shop.commit(0, 0..2), Ok(true));
-    assert_eq!(shop.produce(producer, 0), Ok((next, false)));
 }
 
 #[test]

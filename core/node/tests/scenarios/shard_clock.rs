@@ -1,14 +1,13 @@
 //! The shard's clock: time that has passed stays passed for leases, history and streams, and no lease ends early.
 
 use keyspace::{Command, LeaseCommand, LeaseQuery, Outcome, Query};
-use node::{CatalogOp, Op, Options, ReplyBody, UpgradeOp, shared_keep_alives};
+use node::{CatalogOp, Op, Options, ReplyBody, shared_keep_alives};
 use stream::{Change, ChangeResult, Partition, Refusal, Transactional};
-use types::{Contract, ErrorCode, GroupId, LeaseId, Limits, NodeId, Role, versions};
+use types::{Contract, ErrorCode, GroupId, LeaseId, Limits, NodeId, Role};
 
 use super::{
     keyspaces::{call, call_with},
     leases::{alive_ms, grant, keep_alive},
-    upgrade::{change, upgraded},
 };
 use crate::cluster::{Cluster, put};
 
@@ -276,50 +275,4 @@ fn a_transaction_of_streams_times_out_however_often_the_leader_changes() {
     change_streams(&mut cluster, early).expect("it has time left");
     cluster.run_ms(200);
     change_streams(&mut cluster, late).expect_err("it has timed out");
-}
-
-#[test]
-fn a_lease_restarts_with_the_leader_until_the_upgrade_is_finalized() {
-    let mut cluster = upgraded(versions::FINALIZE_AFTER_S);
-    let leader = cluster.elect();
-    let id = grant(&mut cluster, leader, 60_000);
-    let granted = last_index(&cluster);
-    cluster.run_ms(5_000);
-    assert_eq!(alive_ms(&cluster.call(leader, keep_alive(id))), Some(60_000));
-    cluster.run_ms(5_000);
-    assert_eq!(last_index(&cluster), granted);
-    fail_over(&mut cluster, "default");
-    assert!(remaining_ms(&mut cluster, id) >= Some(59_000));
-    cluster.run_ms(5_000);
-    change(&mut cluster, NodeId(0), UpgradeOp::Finalize).expect("all nodes know the version");
-    cluster.run_ms(200);
-    fail_over(&mut cluster, "default");
-    let left_ms = remaining_ms(&mut cluster, id).expect("it lives");
-    assert!((52_000..54_000).contains(&left_ms), "{left_ms}");
-}
-
-#[test]
-fn a_leader_that_missed_the_finalization_logs_renewals_too() {
-    let mut cluster = upgraded(versions::FINALIZE_AFTER_S);
-    let leader = cluster.elect();
-    let meta_leader = leader_of(&cluster, GroupId::META);
-    let behind =
-        (0..3).map(NodeId).find(|node| ![leader, meta_leader].contains(node)).expect("there are three");
-    cluster.isolate(behind);
-    change(&mut cluster, meta_leader, UpgradeOp::Finalize).expect("all nodes know the version");
-    let id = grant(&mut cluster, leader, TTL_MS);
-    cluster.mute = Some(GroupId::META);
-    cluster.cut.clear();
-    cluster.run_ms(6_000);
-    let node = &mut cluster.machines.get_mut(&leader).expect("it runs").node;
-    node.transfer_leadership("default", behind).expect("it leads");
-    cluster.run_ms(200);
-    assert_eq!(
-        (cluster.leader(), cluster.machines[&behind].node.cluster_version()),
-        (Some(behind), versions::FIRST)
-    );
-    assert_eq!(alive_ms(&cluster.call(behind, keep_alive(id))), Some(TTL_MS));
-    cluster.kill(behind);
-    cluster.run_ms(TTL_MS - 20);
-    assert!(alive_ms(&cluster.call(leader, show(id))).is_some());
 }

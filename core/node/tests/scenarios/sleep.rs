@@ -181,14 +181,6 @@ fn sleep_is_no_outage() {
     assert!(is_outage_short(three_nodes()));
 }
 
-#[test]
-fn no_group_sleeps_below_version_9() {
-    let mut cluster = Cluster::knowing(8, 3, Limits::default());
-    cluster.elect();
-    cluster.run_ms(3_000);
-    assert!(!cluster.machines.values().any(|machine| machine.node.is_asleep(cluster.group())));
-}
-
 #[cfg(feature = "planted")]
 #[test]
 fn late_expiries_and_long_outages_are_noticed() {

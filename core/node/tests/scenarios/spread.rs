@@ -6,7 +6,7 @@ use stream::{
     Change, ChangeResult, Commit, CommittedOffset, Delivery, Fetch, FetchPart, NewRecord, Partition, Permit,
     Producer, Refusal, TxnPart, TxnStep, batch,
 };
-use types::{Contract, ErrorCode, Feature, Limits, NodeId, contract::Placement};
+use types::{Contract, Limits, NodeId, contract::Placement};
 
 use super::{recovery::recover, streams::change};
 use crate::cluster::{Answer, Cluster};
@@ -74,14 +74,6 @@ fn a_transaction_with_keys_in_another_shard_is_told_a_tag_that_works() {
     let problem = ["a", "b", "c", "d"].into_iter().find_map(|key| transact(key).err()).unwrap();
     let tag = problem.message.split(' ').find(|word| word.starts_with('{')).unwrap();
     transact(&format!("{tag}/total")).unwrap();
-}
-
-#[test]
-fn streams_in_several_shards_wait_for_the_upgrade() {
-    let mut cluster = with_shards(Cluster::knowing(Feature::SpreadStreams.since() - 1, 3, Limits::default()));
-    for op in [create(), change(Change::NewProducer)] {
-        assert_eq!(call(&mut cluster, 0, op).unwrap_err().code, ErrorCode::UnsupportedVersion);
-    }
 }
 
 fn commit(partition: u32, next: u64, stream_id: Option<u64>) -> Op {
@@ -204,17 +196,6 @@ fn bounds(cluster: &mut Cluster) -> Vec<stream::Bounds> {
             ..
         }) => partitions,
         body => panic!("{body:?}"),
-    }
-}
-
-#[test]
-fn appends_across_shards_wait_for_the_upgrade() {
-    let mut cluster =
-        with_shards(Cluster::knowing(Feature::ThirdStreamRules.since() - 1, 3, Limits::default()));
-    created(&mut cluster);
-    let streams = vec![TxnStep::Append { stream: "s".into(), record: record_for(0) }].into();
-    for op in [batch_for_all(), Op::Command(Command::StreamTxn { txn: Txn::default(), streams })] {
-        assert!(matches!(refusal(call(&mut cluster, 0, op)), Refusal::Spread { .. }));
     }
 }
 

@@ -224,15 +224,6 @@ fn a_dead_letter_waits_as_its_own_stream_says() {
 }
 
 #[test]
-fn streams_wait_for_the_upgrade() {
-    let mut cluster = Cluster::of_first_version(3);
-    let leader = cluster.elect();
-    for op in [append(1), Op::Query(Query::Stream(stream::Query::Version))] {
-        assert_eq!(cluster.call(leader, op).unwrap_err().code, ErrorCode::UnsupportedVersion);
-    }
-}
-
-#[test]
 fn a_block_that_no_running_node_has_does_not_cost_the_majority() {
     let (mut cluster, leader, follower) = with_stream(None);
     let (lagging, third) = (cluster.kill(follower), NodeId((leader.0 + 2) % 3));

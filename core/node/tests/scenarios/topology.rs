@@ -4,7 +4,7 @@ use keyspace::{Command, Expect, Outcome, QueryAnswer};
 use node::{CatalogOp, Input, Op, Options, ReplyBody, WatchEvent, lost_writes::LostItem};
 use stream::Change;
 use types::{
-    Acks, Applied, Contract, ErrorCode, Feature, GroupId, Limits, NodeId, ReplicaId, Role,
+    Acks, Applied, Contract, ErrorCode, GroupId, Limits, NodeId, ReplicaId, Role,
     contract::{Ack, Read, Replication, Values},
     topology::{Departure, NodeState, TopologyChange},
 };
@@ -445,14 +445,6 @@ fn only_an_invited_disk_joins() {
     cluster.run_ms(2_000);
     assert_eq!(cluster.topology().replica_of(node), None);
     assert_eq!(cluster.call(node, get("k")).unwrap_err().code, ErrorCode::Unavailable);
-}
-
-#[test]
-fn nodes_do_not_change_before_the_upgrade_is_finalized() {
-    let mut cluster = Cluster::knowing(Feature::NodeChanges.since() - 1, 3, Limits::default());
-    let leader = cluster.elect();
-    let refused = cluster.change_nodes(leader, invitation_of(NodeId(3), false)).unwrap_err();
-    assert_eq!((refused.applied, cluster.topology().revision), (Applied::NotApplied, 0));
 }
 
 /// Gives two changes to two nodes before either is committed. Returns whether each succeeded.

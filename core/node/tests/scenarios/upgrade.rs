@@ -1,6 +1,6 @@
 //! The cluster's version: newest in a new cluster, raised once all members know it, never above what one of them knows.
 
-use keyspace::{COUNT_UNLIMITED, Command, KeyRange, Query, Txn, TxnOp};
+use keyspace::Command;
 use node::{CatalogAnswer, CatalogOp, Fatal, Op, ReplyBody, UpgradeOp, UpgradeStatus};
 use types::{Applied, ErrorCode, NodeId, versions};
 
@@ -30,13 +30,13 @@ pub fn restart(cluster: &mut Cluster, node: NodeId, version: u32) {
     cluster.run_ms(HEARD_MS);
 }
 
-/// A cluster that started at the first version, and whose nodes have all been restarted with this release.
-pub fn upgraded(finalize_after_s: u64) -> Cluster {
-    let mut cluster = Cluster::of_first_version(3);
+/// A cluster that started at the floor, and whose nodes have all been restarted with this release.
+fn upgraded(finalize_after_s: u64) -> Cluster {
+    let mut cluster = Cluster::knowing(versions::FLOOR, 3, Default::default());
     cluster.finalize_after_s = finalize_after_s;
     cluster.elect();
     for node in (0..3).map(NodeId) {
-        assert_eq!(cluster_versions(&cluster), [versions::FIRST; 3], "before node {node} is upgraded");
+        assert_eq!(cluster_versions(&cluster), [versions::FLOOR; 3], "before node {node} is upgraded");
         restart(&mut cluster, node, versions::NEWEST);
     }
     cluster
@@ -56,7 +56,7 @@ fn a_new_cluster_begins_at_the_newest_version() {
 }
 
 #[test]
-fn a_request_that_waits_for_the_first_election_does_not_keep_the_first_version() {
+fn a_request_that_waits_for_the_first_election_does_not_keep_the_floor() {
     for at in (0..3).map(NodeId) {
         let mut cluster = Cluster::new(3, Default::default());
         created(call(&mut cluster, at, "orders", create(60)));
@@ -66,27 +66,41 @@ fn a_request_that_waits_for_the_first_election_does_not_keep_the_first_version()
 }
 
 #[test]
-fn the_system_keyspace_needs_a_finalized_upgrade() {
-    let mut cluster = upgraded(3_600);
-    let rejected = call(&mut cluster, NodeId(0), types::SYSTEM_KEYSPACE, create(60)).expect_err("too early");
-    assert_eq!((rejected.code, rejected.applied), (ErrorCode::UnsupportedVersion, Applied::NotApplied));
-    change(&mut cluster, NodeId(0), UpgradeOp::Finalize).expect("all nodes run this release");
+fn a_cluster_without_a_recorded_version_records_the_floor_although_a_member_is_stopped() {
+    let mut cluster = Cluster::new(3, Default::default());
+    let peer = NodeId(2);
+    cluster.kill(peer);
+    // The first leader records no version while a member reports an older release.
+    for machine in cluster.machines.values_mut() {
+        let hello =
+            node::Input::EmptyPeer { peer, newest_version: versions::FLOOR - 1, release: String::new() };
+        machine.node.handle(cluster.now, hello).expect("no node fails");
+    }
+    cluster.elect();
     cluster.run_ms(HEARD_MS);
-    assert!(created(call(&mut cluster, NodeId(0), types::SYSTEM_KEYSPACE, create(60))).1);
-    assert!(!created(call(&mut cluster, NodeId(1), types::SYSTEM_KEYSPACE, create(60))).1);
+    assert_eq!(cluster_versions(&cluster), [versions::FLOOR; 2]);
+    let files = cluster.kill(NodeId(1));
+    cluster.knows.insert(NodeId(1), versions::FLOOR - 1);
+    let now = cluster.now;
+    let stopped =
+        cluster.recover(NodeId(1), &files).and_then(|(mut node, _)| node.poll(now, &mut Vec::new()));
+    assert_eq!(stopped, Err(Fatal::ClusterVersion { found: versions::FLOOR, newest: versions::FLOOR - 1 }));
 }
 
 #[test]
 fn an_upgrade_finalizes_once_all_nodes_have_run_it_for_long_enough() {
     let mut cluster = upgraded(20);
     let pending = status(&cluster, NodeId(1));
-    assert_eq!((pending.cluster_version, pending.newest_version, pending.held), (1, versions::NEWEST, false));
+    assert_eq!(
+        (pending.cluster_version, pending.newest_version, pending.held),
+        (versions::FLOOR, versions::NEWEST, false)
+    );
     assert!(pending.finalizes_in_s.is_some_and(|left_s| (10..=20).contains(&left_s)), "{pending:?}");
     assert!(pending.members.iter().all(|member| member.newest_version == Some(versions::NEWEST)));
     cluster.run_ms(12_000);
     // A restart of the same release does not begin the time anew.
     restart(&mut cluster, NodeId(2), versions::NEWEST);
-    assert_eq!(cluster_versions(&cluster), [versions::FIRST; 3]);
+    assert_eq!(cluster_versions(&cluster), [versions::FLOOR; 3]);
     cluster.run_ms(12_000);
     assert_eq!(cluster_versions(&cluster), [versions::NEWEST; 3]);
 }
@@ -95,56 +109,34 @@ fn an_upgrade_finalizes_once_all_nodes_have_run_it_for_long_enough() {
 fn the_time_begins_anew_when_a_node_goes_back_and_a_held_upgrade_waits() {
     let mut cluster = upgraded(20);
     cluster.run_ms(14_000);
-    restart(&mut cluster, NodeId(0), versions::FIRST);
+    restart(&mut cluster, NodeId(0), versions::FLOOR);
     assert_eq!(status(&cluster, NodeId(1)).finalizes_in_s, None, "node 0 could not go on");
     restart(&mut cluster, NodeId(0), versions::NEWEST);
     cluster.run_ms(10_000);
-    assert_eq!(cluster_versions(&cluster), [versions::FIRST; 3]);
+    assert_eq!(cluster_versions(&cluster), [versions::FLOOR; 3]);
     let answer = change(&mut cluster, NodeId(0), UpgradeOp::Hold(true)).expect("it is held");
     assert!(matches!(answer.body, ReplyBody::Catalog(CatalogAnswer::Upgraded(_))));
     assert!(status(&cluster, NodeId(0)).held);
     cluster.run_ms(30_000);
-    assert_eq!(cluster_versions(&cluster), [versions::FIRST; 3]);
+    assert_eq!(cluster_versions(&cluster), [versions::FLOOR; 3]);
     change(&mut cluster, NodeId(1), UpgradeOp::Hold(false)).expect("it is released");
     cluster.run_ms(HEARD_MS);
     assert_eq!(cluster_versions(&cluster), [versions::NEWEST; 3]);
 }
 
-/// Makes sure that each node refuses the operations until the upgrade is finalized, and serves them afterwards.
-fn assert_need_the_newest_version(ops: &[Op]) {
+#[test]
+fn a_newer_command_waits_for_the_finalized_upgrade() {
     let mut cluster = upgraded(1_000);
-    let calls = || ops.iter().flat_map(|op| (0..3).map(move |node| (NodeId(node), op.clone())));
-    for (node, op) in calls() {
-        let refused = cluster.call(node, op).expect_err("a node may be rolled back");
+    let contract = stream::Contract { groups: vec!["g".into()], ..stream::Contract::default() };
+    let create = stream::Change::Create { stream: "s".into(), contract: contract.into() };
+    let op = Op::Command(Command::Stream(create.into()));
+    for node in (0..3).map(NodeId) {
+        let refused = cluster.call(node, op.clone()).expect_err("a node may be rolled back");
         assert_eq!((refused.code, refused.applied), (ErrorCode::UnsupportedVersion, Applied::NotApplied));
     }
     change(&mut cluster, NodeId(0), UpgradeOp::Finalize).expect("all members run");
     cluster.run_ms(HEARD_MS);
-    for (node, op) in calls() {
-        cluster.call(node, op).expect("all nodes can read it");
-    }
-}
-
-#[test]
-fn deep_transactions_and_etcds_compaction_wait_for_the_finalized_upgrade() {
-    let nested = |depth: usize, last: TxnOp| {
-        let level = |op| Txn { then: vec![op], ..Txn::default() };
-        Op::from((1..depth).fold(level(last), |inner, _| level(TxnOp::Txn(inner))))
-    };
-    assert_need_the_newest_version(&[
-        nested(5, TxnOp::put("k", "v")),
-        nested(Txn::DEPTH_MAX, TxnOp::put("k", "v")),
-        nested(5, TxnOp::Get { key: b"k".into() }),
-        Op::Command(Command::CompactBefore { revision: 1, shard: None }),
-    ]);
-    upgraded(1_000).call(NodeId(0), nested(4, TxnOp::put("k", "v"))).expect("every release reads it");
-}
-
-#[test]
-fn counts_without_a_limit_wait_for_the_finalized_upgrade() {
-    let count = Query::Count { range: KeyRange::default(), limit: COUNT_UNLIMITED };
-    let at = Query::At { revision: 0, query: Box::new(count.clone()) };
-    assert_need_the_newest_version(&[Op::Query(count), Op::Query(at)]);
+    cluster.call(NodeId(1), op).expect("all nodes can read it");
 }
 
 #[test]
@@ -178,7 +170,7 @@ fn a_member_on_an_empty_disk_counts_with_its_release() {
 
 #[test]
 fn nobody_finalizes_what_a_member_does_not_know() {
-    let mut cluster = Cluster::of_first_version(3);
+    let mut cluster = Cluster::knowing(versions::FLOOR, 3, Default::default());
     cluster.elect();
     restart(&mut cluster, NodeId(0), versions::NEWEST);
     restart(&mut cluster, NodeId(1), versions::NEWEST);
@@ -203,9 +195,9 @@ fn nobody_finalizes_what_a_member_does_not_know() {
     // A downgrade is no longer possible: the old release stops at the entry that raised the version, at the latest.
     change(&mut cluster, NodeId(1), UpgradeOp::Hold(true)).expect("it is noted");
     let files = cluster.kill(NodeId(1));
-    cluster.knows.insert(NodeId(1), versions::FIRST);
+    cluster.knows.insert(NodeId(1), versions::FLOOR);
     let now = cluster.now;
     let stopped =
         cluster.recover(NodeId(1), &files).and_then(|(mut node, _)| node.poll(now, &mut Vec::new()));
-    assert_eq!(stopped, Err(Fatal::ClusterVersion { found: versions::NEWEST, newest: versions::FIRST }));
+    assert_eq!(stopped, Err(Fatal::ClusterVersion { found: versions::NEWEST, newest: versions::FLOOR }));
 }

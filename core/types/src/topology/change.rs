@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     DiskId, ErrorCode, GroupId, Members, NodeId, Problem, Replica, ReplicaId,
-    limits::{DISKS_MAX, INVITATION_MS, NODES_MAX, OLD_NODES_MAX},
+    limits::{DISKS_MAX, INVITATION_MS, NODES_MAX},
     members::is_majority,
 };
 
@@ -132,8 +132,6 @@ pub struct ChangeFacts {
     pub shards: Vec<ShardReplicas>,
     /// The first replica ID whose binding the checking node has not applied. The facts say nothing about such a disk.
     pub unknown_from: Option<ReplicaId>,
-    /// Whether the cluster's version has [`Feature::Placement`](crate::Feature::Placement).
-    pub has_placement: bool,
     /// Whether a removed node's number is never given again.
     pub retires_numbers: bool,
     /// Age of the time before which the standby side has every write; `None` without such a time.
@@ -275,9 +273,8 @@ impl Topology {
             return Ok(());
         }
         let others = self.invitations.keys().filter(|invited| **invited != node).count();
-        let limit = if facts.has_placement { NODES_MAX } else { OLD_NODES_MAX };
-        if self.nodes.len() + others >= limit {
-            let message = format!("the cluster has {limit} nodes and invitations, which is the limit");
+        if self.nodes.len() + others >= NODES_MAX {
+            let message = format!("the cluster has {NODES_MAX} nodes and invitations, which is the limit");
             return Err(refused(message, "remove a node or an invitation first: quorate node remove N"));
         }
         self.refuse_further_disk()?;
@@ -347,8 +344,7 @@ impl Topology {
             return Err(refused(format!("the invitation of node {node} has expired"), invite_again));
         }
         let Invitation { addresses, mut promotion, .. } = open;
-        promotion.is_data |=
-            facts.has_placement && promotion == Promotion::default() && !self.has_unclaimed_place();
+        promotion.is_data |= promotion == Promotion::default() && !self.has_unclaimed_place();
         let replica = self.next_replica;
         self.next_replica.0 += 1;
         self.nodes.insert(

@@ -405,7 +405,7 @@ families! {
         damaged_frames_are_refused | whole_frames_are_accepted,
     }
     keyspaces {
-        /// No log entry or state file has a newer format than the cluster version allows. The cluster version increases
+        /// No log entry has a newer format than the cluster version allows. The cluster version increases
         /// only after every member has run a release that supports the new version (`releases.rs`).
         nothing_above_cluster_version,
         /// All nodes and all responses map a keyspace's name to the same group.

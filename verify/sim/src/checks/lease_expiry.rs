@@ -109,7 +109,7 @@ impl ServedTime {
         keyspace::lease::leases(rows, group, None, &mut |id, lease| {
             // A restore lists guests without any commit across shards, and their shards can delay the end.
             let has_guests = listed_guests(rows, group, id).expect("rows in memory can be read") != 0;
-            // Below cluster version 7, leases have no recorded end and restart with each leader.
+            // A restored lease has no recorded end until its leader records one.
             if !has_guests && let Some((ends_ms, stamp)) = lease.ends_ms.zip(stamp) {
                 let left_ms =
                     ends_ms.saturating_sub(stamp.now_ms).clamp(lease.ttl_ms, lease.ttl_ms + RENEWAL_SLACK_MS);

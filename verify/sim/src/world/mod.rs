@@ -127,8 +127,6 @@ pub struct World {
     pub(crate) cluster: ClusterId,
     /// The highest cluster version that any node has used.
     pub(crate) version: u32,
-    /// The version of the older release; the first version in a world with only one release.
-    pub(crate) older_version: u32,
 }
 
 impl World {
@@ -204,11 +202,7 @@ impl World {
             false => Trace::new(options.keep_trace, looked_for),
         };
         trace.line(0, format_args!("seed {seed} {plan:?}"));
-        // The shared keyspace needs recent formats, and an upgrade needs a version to raise.
-        let last = versions::RELEASES.iter().rfind(|release| release.version < versions::NEWEST);
-        let last = last.filter(|_| plan.swarm.is_some()).map(|release| release.version);
-        let older =
-            plan.faults.contains(&Fault::Release).then(|| last.unwrap_or_else(|| releases::draw_older(seed)));
+        let older = plan.faults.contains(&Fault::Release).then_some(releases::OLDER_VERSION);
         if let Some(version) = older {
             trace.line(0, format_args!("the older release has version {version}"));
         }
@@ -260,8 +254,7 @@ impl World {
             stage: Stage::Chaos,
             book: ResponseLog::default(),
             cluster: ClusterId(cluster),
-            version: versions::FIRST,
-            older_version: older.unwrap_or(versions::FIRST),
+            version: versions::FLOOR,
             plan,
         }
     }

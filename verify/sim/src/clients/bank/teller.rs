@@ -57,7 +57,7 @@ impl Teller {
     /// Pauses for about `times` usual pauses, and until the keyspace exists. Returns false at the end of the work.
     pub async fn think(&self, times: u64) -> bool {
         self.pause(self.below(2 * times * self.setup.plan.think_us)).await;
-        // With faults, requests also meet the first elections, and an upgrade that is not finalized.
+        // With faults, requests also meet the first elections.
         let is_ready =
             if self.setup.plan.faults.is_empty() { &self.setup.is_open } else { &self.setup.is_created };
         // Most upgrades are finalized only after the faults.

@@ -7,7 +7,7 @@ use node::{
     senders::PassGoal,
 };
 use scenario::swarm::Feature;
-use types::{ClusterVersion, LeaseId, Problem, Sharding, contract::KeyHash, shard::split_successor};
+use types::{LeaseId, Problem, Sharding, contract::KeyHash, shard::split_successor};
 
 use super::{
     Customer, KEYSPACE,
@@ -121,10 +121,7 @@ pub(super) async fn run_once(client: &Customer) -> Option<()> {
     let to =
         Sharding { shards: client.pick(&[1, 2, 3, 4]), hash: client.pick(&[KeyHash::Xxh3, KeyHash::Slots]) };
     client.shop.is_resharding.set(true);
-    let version = client.inspect(|node, _| node.cluster_version()).await;
-    // The command line of release 0.6.0 pauses the keyspace for the whole copy.
-    let is_live =
-        version.is_some_and(|version| version.has(types::Feature::LiveReshard)) && client.chance(750);
+    let is_live = client.chance(750);
     let contract = if is_live { SuccessorContract::Live(to) } else { SuccessorContract::Moved(to) };
     let (successor, number) = begin(client, contract).await?;
     client.shop.reshard.replace(Some(client.enter(Feature::Reshard)));

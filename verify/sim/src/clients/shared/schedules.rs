@@ -17,7 +17,7 @@ use types::Applied;
 use super::{
     Customer,
     consumer::Connection,
-    jobs::{may_have_shards, may_never_upgrade},
+    jobs::may_have_shards,
     request,
     users::{PARTITIONS, number_in},
 };
@@ -167,8 +167,7 @@ async fn put_twice(client: &Customer, reminders: &Reminders, own: u32) -> Option
     Some(())
 }
 
-/// Creates the stream and the schedules, as a program does at each start. A cluster before its upgrade refuses the
-/// schedules.
+/// Creates the stream and the schedules, as a program does at each start.
 async fn declare(client: &Customer) -> Option<()> {
     let connection = Connection::new(client);
     if connection.query(Query::Stream { stream: STREAM.into() }).await.is_err() {
@@ -204,7 +203,7 @@ async fn operate(client: Customer, reminders: Reminders) {
     while Rc::strong_count(&reminders) > 1 {
         client.back_off().await;
     }
-    while !may_never_upgrade(&client).await {
+    loop {
         client.begin_round().await;
         if declare(&client).await.is_some()
             && drain(&client).await.is_some()

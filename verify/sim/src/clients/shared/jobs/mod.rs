@@ -127,7 +127,7 @@ async fn produce(client: Customer, queue: Rc<Queue>) {
     // A fault may also keep a job unfinished, and the world's deadline would not name that fault.
     queue.check(&client, None);
     let mut worker = Worker::new(&client, &queue);
-    while !may_never_upgrade(&client).await {
+    loop {
         client.begin_round().await;
         if queue.create_streams(&client).await.is_some()
             && worker.drain().await
@@ -141,13 +141,6 @@ async fn produce(client: Customer, queue: Rc<Queue>) {
         }
         client.back_off().await;
     }
-}
-
-/// Whether the cluster lacks shared groups and schedules, and a forgetful member that stays away can prevent its upgrade.
-pub(super) async fn may_never_upgrade(client: &Customer) -> bool {
-    let is_too_old = |version: u32| version < types::Feature::SharedGroups.since();
-    client.plan.has(Feature::ForgetfulDisks)
-        && client.inspect(|node, _| node.cluster_version()).await.is_some_and(is_too_old)
 }
 
 async fn operate(client: Customer, queue: Rc<Queue>) {
