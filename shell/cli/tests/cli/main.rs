@@ -20,6 +20,7 @@ mod ports;
 mod prefixes;
 mod process;
 mod readers;
+mod released;
 mod restored_numbers;
 mod rewind;
 mod server_files;

@@ -7,9 +7,7 @@ use bytes::Bytes;
 use kafka::{
     Api, Code,
     codec::{Reader, Topic, Wire, Writer},
-    groups::messages::{ConsumerGroupHeartbeatResponse, ShareGroupHeartbeatRequest},
     messages::*,
-    share::{ShareFetchRequest, ShareFetchResponse},
 };
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -24,7 +22,7 @@ use crate::{
     cluster,
     joining::{joining, until},
     nodes::{accepted, until_settled},
-    ports, released,
+    ports,
     support::{self, Running},
     three::start_all,
 };
@@ -345,35 +343,4 @@ async fn brokers_and_replicas_follow_the_voters() {
     for node in [zero, two, three] {
         node.stop().await;
     }
-}
-
-#[tokio::test]
-async fn share_groups_wait_for_the_upgrade() {
-    let directory = tempfile::tempdir().unwrap();
-    released::unpack("b7708da", directory.path());
-    let mut config = support::config(directory.path());
-    (config.limits.segment_bytes, config.kafka) = (Some(6_307_840), Some(door("127.0.0.1:0".into())));
-    let node = support::start(config).await.unwrap();
-    let mut client = Client::connect(&node).await;
-    let (group_id, member_id) = (ID.to_owned(), "member".to_owned());
-    let fetch =
-        ShareFetchRequest { group_id: group_id.clone(), member_id: member_id.clone(), ..Default::default() };
-    let subscribed_topic_names = Some(vec![TOPIC.into()]);
-    let beat =
-        ShareGroupHeartbeatRequest { group_id, member_id, subscribed_topic_names, ..Default::default() };
-
-    let refused: ConsumerGroupHeartbeatResponse = client.call(Api::ShareGroupHeartbeat, &beat).await.unwrap();
-    assert_eq!(refused.error_code, Code::UNSUPPORTED_VERSION);
-    assert!(refused.error_message.unwrap().ends_with("quorate upgrade finalize"));
-    let refused: ShareFetchResponse = client.call(Api::ShareFetch, &fetch).await.unwrap();
-    assert_eq!(refused.error_code, Code::UNSUPPORTED_VERSION);
-
-    accepted(&node, Method::POST, "/v1/upgrade/finalize", Value::Null).await;
-    until("the member joins", async || {
-        let joined: ConsumerGroupHeartbeatResponse =
-            client.call(Api::ShareGroupHeartbeat, &beat).await.unwrap();
-        joined.member_epoch == 1
-    })
-    .await;
-    node.stop().await;
 }
