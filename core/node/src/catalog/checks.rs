@@ -98,10 +98,10 @@ fn refuse_groups(directory: &Directory, shards: u32, unapplied: u64) -> Option<P
     reached.then(|| problems::overloaded("shards, with those being created,", GROUPS_MAX))
 }
 
-/// Why a keyspace cannot be created under this name and contract, in a cluster of this size and version.
-pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32, version: u32) -> Option<Problem> {
+/// Why a keyspace cannot be created under this name and contract, in a cluster of this size.
+pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32) -> Option<Problem> {
     let checked = if name == SYSTEM_KEYSPACE { Ok(()) } else { check_name(name) };
     // The write that sets the replicas of a balanced keyspace counts its nodes.
     let nodes = if contract.is_placed() { VOTERS_MAX as u32 } else { nodes };
-    checked.and_then(|()| contract.admit(nodes, version)).err()
+    checked.and_then(|()| contract.admit(nodes)).err()
 }

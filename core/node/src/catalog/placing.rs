@@ -27,8 +27,6 @@ use crate::{
 /// This node's knowledge at the arrival of a request that places shards.
 #[derive(Debug)]
 pub(super) struct PlacingFacts {
-    /// The cluster's version.
-    pub version: u32,
     pub nodes: ChangeFacts,
     pub placer: PlacerFacts,
 }
@@ -266,7 +264,7 @@ impl PlacingFacts {
             let message = "a founder's number is too high for balanced keyspaces".to_owned();
             return Err(invalid(message, "restore a backup into a cluster whose nodes are numbered from 0"));
         }
-        contract.admit(view.topology.size_for(contract), self.version)
+        contract.admit(view.topology.size_for(contract))
     }
 
     /// Changes the contract. The placer then adds or removes the replicas.

@@ -60,16 +60,10 @@ enum CatchUpState {
     Deleted,
 }
 
-/// The refusal of an operation that needs no step, in a cluster of this size and version.
-pub(crate) fn refuse(
-    config: &NodeConfig,
-    name: &str,
-    op: &CatalogOp,
-    nodes: u32,
-    version: u32,
-) -> Option<Problem> {
+/// The refusal of an operation that needs no step, in a cluster of this size.
+pub(crate) fn refuse(config: &NodeConfig, name: &str, op: &CatalogOp, nodes: u32) -> Option<Problem> {
     match op {
-        CatalogOp::Create(contract) => refuse_contract(name, contract, nodes, version),
+        CatalogOp::Create(contract) => refuse_contract(name, contract, nodes),
         CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. }
             if name == records::VERSION_NAME =>
         {
@@ -101,13 +95,11 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
         CatalogOp::Upgrade(op) => upgrade(&mut meta, *op).await.map(CatalogAnswer::Upgraded),
         CatalogOp::Topology(op) => topology::run(&mut meta, op, arrival.nodes, &arrival.placer).await,
         CatalogOp::Placer(op) => {
-            let (_, version) = size_and_version(&mut meta).await;
-            let facts = PlacingFacts { version, nodes: arrival.nodes, placer: arrival.placer };
+            let facts = PlacingFacts { nodes: arrival.nodes, placer: arrival.placer };
             facts.order(&mut meta, &name, op).await
         }
         CatalogOp::Reshard(op) => {
-            let (_, version) = size_and_version(&mut meta).await;
-            let facts = PlacingFacts { version, nodes: arrival.nodes, placer: arrival.placer };
+            let facts = PlacingFacts { nodes: arrival.nodes, placer: arrival.placer };
             reshard::run(&mut meta, &name, *op, facts).await
         }
     };
@@ -124,9 +116,9 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
     Ok(Reply { body: ReplyBody::Catalog(answer), receipt })
 }
 
-/// The cluster's size and version, as this node knows them now.
-async fn size_and_version(meta: &mut MetaLink) -> (u32, u32) {
-    meta.task.read(|local| (local.directory.topology().size(), local.cluster_version)).await
+/// The cluster's size, as this node knows it now.
+async fn cluster_size(meta: &mut MetaLink) -> u32 {
+    meta.task.read(|local| local.directory.topology().size()).await
 }
 
 async fn create(
@@ -135,13 +127,13 @@ async fn create(
     wanted: &Contract,
     mut arrival: ArrivalFacts,
 ) -> Result<CatalogAnswer, Problem> {
-    let (nodes, version) = size_and_version(meta).await;
+    let nodes = cluster_size(meta).await;
     arrival.creation.revisions_from =
         first_revisions::above_deleted(meta, arrival.creation.revisions_from).await?;
     let contract = wanted.resolved(nodes);
     // Both writes require that the record is absent, so only one of several concurrent creations succeeds.
     let created = if contract.is_placed() {
-        let facts = PlacingFacts { version, nodes: arrival.nodes, placer: arrival.placer };
+        let facts = PlacingFacts { nodes: arrival.nodes, placer: arrival.placer };
         facts.create(meta, name, contract, arrival.creation).await?
     } else {
         let fixed_replicas = wanted.replicas.filter(|_| wanted.replication == Replication::Leaderless);
@@ -167,7 +159,7 @@ async fn create(
     }
     // The name is taken, perhaps by an earlier try of the same client.
     let (existing, row) = meta.keyspace(name).await?.ok_or_else(meta_mismatch)?;
-    let (nodes, _) = size_and_version(meta).await;
+    let nodes = cluster_size(meta).await;
     if existing.contract != contract.with_placement_of(&existing.contract, nodes) {
         return Err(other_contract(&existing, &contract, row.mod_revision));
     }
@@ -190,7 +182,7 @@ async fn alter(
     version: Option<u64>,
 ) -> Result<CatalogAnswer, Problem> {
     let (found, row) = find(meta, name, version).await?;
-    let (nodes, cluster_version) = size_and_version(meta).await;
+    let nodes = cluster_size(meta).await;
     let wanted = match to {
         ContractChange::But(changes) => changes.apply(found.contract),
         ContractChange::Whole(contract) => contract.with_placement_of(&found.contract, nodes),
@@ -199,7 +191,7 @@ async fn alter(
     if let Some((field, reason)) = found.contract.refuses_change(&contract) {
         return Err(fixed(&found, field, reason));
     }
-    if let Some(problem) = refuse_contract(name, &wanted, nodes, cluster_version) {
+    if let Some(problem) = refuse_contract(name, &wanted, nodes) {
         return Err(problem);
     }
     let changes = found.contract.differences(&contract);

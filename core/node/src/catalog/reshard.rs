@@ -226,7 +226,7 @@ async fn begin(
         facts.admit(&contract, &draft.view)?;
         placer::first_members(&draft.view.placer_input(&facts.placer), &contract)
     } else {
-        contract.admit(draft.view.topology.size(), facts.version)?;
+        contract.admit(draft.view.topology.size())?;
         Vec::new()
     };
     // The answers also show that every shard can be frozen.

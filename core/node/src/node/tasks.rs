@@ -91,7 +91,7 @@ impl Node {
             }
             Op::Catalog(ref op) => {
                 let nodes = directory.topology().size();
-                requests::refuse(config, &request.keyspace, op, nodes, version).map_or(Ok(()), Err)?;
+                requests::refuse(config, &request.keyspace, op, nodes).map_or(Ok(()), Err)?;
                 let mut arrival = self.arrival_facts(now, &request.keyspace, op);
                 let needs_time = matches!(op, CatalogOp::Create(_) | CatalogOp::Delete { .. });
                 self.tasks.begin(config, TaskKind::Catalog, client, |task| {

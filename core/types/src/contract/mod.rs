@@ -16,9 +16,8 @@ use std::fmt;
 
 use self::parse::{FieldType, FieldValue, UntypedValue};
 use crate::{
-    ErrorCode, Feature, Guarantee, Problem, Sharding,
+    ErrorCode, Guarantee, Problem, Sharding,
     limits::{KEYSPACE_NAME_BYTES_MAX, PLACED_REPLICAS_MIN},
-    versions,
 };
 
 /// Defines an enum of settings, each with its name in contracts.
@@ -252,29 +251,18 @@ impl Contract {
             || self.replicas == Some(1)
     }
 
-    /// The first cluster version whose releases can all keep the contract.
-    pub fn cluster_version(&self) -> u32 {
-        versions::FLOOR
-    }
-
-    /// Checks that a cluster of this size and version can keep the contract.
+    /// Checks that a cluster of this size can keep the contract.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a contradiction or an unsupported setting, or `UNSUPPORTED_VERSION`.
-    pub fn admit(&self, nodes: u32, version: u32) -> Result<(), Problem> {
+    /// `INVALID_ARGUMENT` for a contradiction or an unsupported setting.
+    pub fn admit(&self, nodes: u32) -> Result<(), Problem> {
         let invalid =
             |message, next_step| Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step));
         if let Err(refusal) = self.check(nodes) {
             return invalid(refusal.reason, format!("change it, for example {}", refusal.changes.join(", ")));
         }
-        versions::require("the contract", self.cluster_version(), version)?;
         let Some(setting) = self.unsupported(nodes) else { return Ok(()) };
         invalid(setting.to_string(), format!("create it with {} = {}", setting.field, setting.works))
-    }
-
-    /// The lowest cluster version at which a backup can be restored into a keyspace with this contract.
-    pub fn restore_version(&self) -> u32 {
-        if self.replication == Replication::Raft { Feature::RaftRestores.since() } else { versions::FIRST }
     }
 
     /// All fields with their values as text, in the order of the documentation. `None`: the field is not set.

@@ -72,7 +72,6 @@ async fn check(
         existing = Some(found.contract);
     }
     let topology = node.show_nodes(true, time_left()).await?.0.topology;
-    let version = state.view()?.cluster_version();
 
     let before = existing.unwrap_or_default();
     let wanted = changes.apply(before);
@@ -81,7 +80,7 @@ async fn check(
     let refusal = bad_name
         .map(|problem| refused(problem.message, problem.next_step))
         .or_else(|| fixed_field(name.as_deref()?, &existing?, &resolved))
-        .or_else(|| not_admitted(&wanted, existing, nodes, version));
+        .or_else(|| not_admitted(&wanted, existing, nodes));
     Ok(Json(ContractChecked {
         explanation: refusal.is_none().then(|| explained(planner::explain(&resolved, nodes))),
         refusal,
@@ -103,13 +102,8 @@ fn fixed_field(name: &str, existing: &Contract, wanted: &Contract) -> Option<Con
     ))
 }
 
-fn not_admitted(
-    wanted: &Contract,
-    existing: Option<Contract>,
-    nodes: u32,
-    version: u32,
-) -> Option<ContractRefusal> {
-    let problem = wanted.admit(nodes, version).err()?;
+fn not_admitted(wanted: &Contract, existing: Option<Contract>, nodes: u32) -> Option<ContractRefusal> {
+    let problem = wanted.admit(nodes).err()?;
     let is_reachable = |nearest: &Contract| {
         existing.is_none_or(|old| old.refuses_change(&nearest.resolved(nodes)).is_none())
     };

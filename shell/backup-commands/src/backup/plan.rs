@@ -94,11 +94,7 @@ async fn facts_of(
             names.insert(name.clone(), StreamNames { streams, groups, ..StreamNames::default() });
         }
     }
-    let mut version = cluster_version(client).await?;
-    // An existing contract proves the version that it needs.
-    for contract in contracts.values() {
-        version = version.max(contract.cluster_version());
-    }
+    let version = cluster_version(client).await?;
     Ok(ClusterFacts {
         version,
         voters,
@@ -128,11 +124,10 @@ async fn hosts(client: &Client) -> Result<u32, Failure> {
     Ok(listed.nodes.iter().filter(is_host).count() as u32)
 }
 
-/// The cluster's version. Only a cluster with users denies the status of upgrades, and every release with users has
-/// pages.
+/// The cluster's version. A user who may not read it gets the floor.
 async fn cluster_version(client: &Client) -> Result<u32, Failure> {
     match upgrade::ask(client, Client::upgrade).await {
-        Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(Feature::Pages.since()),
+        Err(failure) if failure.code.as_deref() == Some("PERMISSION_DENIED") => Ok(types::versions::FLOOR),
         status => Ok(status?.cluster_version),
     }
 }

@@ -123,7 +123,7 @@ impl ClusterFacts {
 
     fn admit(&self, name: &str, contract: Contract) -> Result<(), Problem> {
         let nodes = if contract.is_placed() { self.hosts } else { self.voters };
-        contract.admit(nodes, self.version).map_err(|problem| Problem {
+        contract.admit(nodes).map_err(|problem| Problem {
             message: format!("this cluster cannot keep the contract of keyspace {name}: {}", problem.message),
             next_step: "restore the keyspace into a cluster like that of its backup".to_owned(),
             ..problem
@@ -138,8 +138,7 @@ impl ClusterFacts {
     ) -> Result<(), Problem> {
         let mut highest = (version_of(cluster_kinds)?, "the restore of users".to_owned());
         for (SavedKeyspace { name, streams, section_kinds, .. }, contract) in wanted {
-            let mut needed =
-                version_of(section_kinds)?.max(contract.cluster_version()).max(contract.restore_version());
+            let mut needed = version_of(section_kinds)?;
             if contract.shards > 1 && !streams.is_empty() {
                 needed = needed.max(Feature::SpreadStreams.since());
             }
