@@ -25,7 +25,7 @@ pub struct ReshardState {
     /// the node knows none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_obstacle: Option<String>,
-    /// Whether the cluster's version allows a live reshard, which copies while the keyspace serves.
+    /// Always true. Without it, the command line of 0.7.0 pauses the keyspace for the whole copy.
     #[serde(default)]
     pub live_reshards: bool,
     /// Whether `idempotency_keys_max` makes a new shard on this node forget keys that programs have chosen.

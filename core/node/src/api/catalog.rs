@@ -135,8 +135,6 @@ pub struct ReshardFacts {
     pub idempotency_keys_max: Option<u64>,
     /// The reason why the standby side cannot store the new shards, as far as this node knows.
     pub standby_obstacle: Option<String>,
-    /// Whether the cluster's version allows [`SuccessorContract::Live`].
-    pub has_passes: bool,
 }
 
 /// The data of a replica.

@@ -196,7 +196,6 @@ fn facts_of(
         shards: shards.collect(),
         idempotency_keys_max,
         standby_obstacle,
-        has_passes: true,
     }
 }
 

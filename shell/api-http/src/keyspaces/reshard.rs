@@ -178,7 +178,7 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<
         etcd_connections: state.bound_clients().count(&name, BoundKind::Etcd),
         watches_without_position: state.bound_clients().count(&name, BoundKind::Watch),
         standby_obstacle: facts.standby_obstacle,
-        live_reshards: facts.has_passes,
+        live_reshards: true,
         cuts_idempotency_keys: facts.cuts_idempotency_keys,
         append_spare_bytes: disk.free_bytes.map(|free| free.saturating_sub(disk.append_required_bytes)),
     }))

@@ -173,7 +173,7 @@ fn preview(
             "event": "planned", "keyspace": name, "shards": new.shards, "hash": new.hash.name(), "keys": most.keys,
             "bytes": most.bytes, "idempotency_keys": most.records, "disk_bytes": disk_bytes, "spare_bytes": spare_bytes,
             "effects": effects, "obstacles": obstacles, "silent_nodes": survey.silent,
-            "live": survey.has_passes, "estimated_seconds": time.as_secs(),
+            "live": true, "estimated_seconds": time.as_secs(),
         });
         let (keys, records) = (counted(most.keys, "key"), counted(most.records, "idempotency key"));
         let spare = spare_bytes.map(|bytes| format!("; puts are refused after {}", HumanBytes(bytes)));
@@ -181,20 +181,22 @@ fn preview(
             least if least == disk_bytes => format!("about {}", HumanBytes(disk_bytes)),
             least => format!("{} to {}", HumanBytes(least), HumanBytes(disk_bytes)),
         };
-        let (copier, pause) = match survey.has_passes {
-            true => ("the nodes copy", "while the keyspace serves; it then pauses for the last pass"),
-            false => ("the pause copies", "since the cluster's version is below 12"),
-        };
         let mut lines = vec![
             format!("keyspace {name}: {}", old.differences(&new).join(", ")),
-            format!("{copier} {keys} and {}, and up to {records} into each shard", HumanBytes(most.bytes)),
-            format!("that takes roughly {}, {pause}", HumanDuration(time)),
+            format!(
+                "the nodes copy {keys} and {}, and up to {records} into each shard",
+                HumanBytes(most.bytes)
+            ),
+            format!(
+                "that takes roughly {}, while the keyspace serves; it then pauses for the last pass",
+                HumanDuration(time)
+            ),
             format!(
                 "the new shards take {needed} on each node, beside the old shards{}",
                 spare.unwrap_or_default()
             ),
         ];
-        lines.extend((survey.has_passes && args.pause_max_ms.is_none()).then(|| {
+        lines.extend(args.pause_max_ms.is_none().then(|| {
             format!("if the passes fail {ATTEMPTS_MAX} times, the keyspace pauses for the whole copy, unless --pause-max forbids it")
         }));
         lines.extend(replacement(name, survey));
@@ -283,8 +285,7 @@ impl ReshardJob<'_> {
 
     async fn run(&self, changes: &mut Changes) -> Result<(), Failure> {
         let (begun, name, new) = (Instant::now(), self.wanted.name, self.new);
-        let live = if self.survey.has_passes { live::run(*self, changes).await? } else { None };
-        let Resharded { keys, streams, idempotency_keys, pause } = match live {
+        let Resharded { keys, streams, idempotency_keys, pause } = match live::run(*self, changes).await? {
             Some(resharded) => resharded,
             None => self.pausing(paused::run(*self, changes)).await?,
         };

@@ -40,8 +40,6 @@ pub struct NodeSurvey {
     pub outages: Vec<String>,
     /// The reason why the standby side cannot store new shards.
     pub standby_obstacle: Option<String>,
-    /// Whether the cluster's version allows a live reshard.
-    pub has_passes: bool,
     /// The endpoint at which each node has responded, and the leader of each shard as far as it is known.
     addresses: BTreeMap<u64, Endpoint>,
     leaders: BTreeMap<u32, u64>,
@@ -86,7 +84,7 @@ impl NodeSurvey {
             let call = client.keyspace(name).reshard_state();
             calls.spawn(async move { (call.response_of(&endpoint, PROBE_TIMEOUT).await, endpoint) });
         }
-        let (standby_obstacle, has_passes) = (first.standby_obstacle.clone(), first.live_reshards);
+        let standby_obstacle = first.standby_obstacle.clone();
         let mut addresses = BTreeMap::new();
         let (running, mut states) = (first.running.clone(), BTreeMap::from([(first.node, first)]));
         for (response, endpoint) in calls.join_all().await {
@@ -121,7 +119,6 @@ impl NodeSurvey {
             silent,
             outages,
             standby_obstacle,
-            has_passes,
             addresses,
             leaders,
             has_degraded,
