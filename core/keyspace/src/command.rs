@@ -348,7 +348,7 @@ pub enum Query {
         limit: u32,
         /// Omit the values.
         keys_only: bool,
-        /// Begin at the highest key. Available from cluster version 11 on.
+        /// Begin at the highest key.
         descending: bool,
     },
     /// Counts the keys of a range, in pages.

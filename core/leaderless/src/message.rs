@@ -35,7 +35,7 @@ pub(crate) enum Message {
     Read { question: u64, key: Vec<u8>, generation: u64 },
     /// Response to `Read`.
     Copy { question: u64, known: KnownChanges, value: Option<Value> },
-    /// Bytes of an encoded `Leaves` that is too long for a message. Sent from cluster version 7 on.
+    /// Bytes of an encoded `Leaves` that is too long for a message.
     Chunk { question: u64, position: u64, is_last: bool, bytes: Vec<u8> },
     /// Request for the next `Chunk`.
     More { question: u64, position: u64 },

@@ -20,7 +20,7 @@ pub const TXN_LIST_MAX: usize = 1_024;
 /// Most compares and operations of one transaction over HTTP, including nested ones. It bounds how long applying the
 /// transaction delays others.
 pub const TXN_ELEMENTS_MAX: usize = 4_096;
-/// Most compares and operations of one transaction below cluster version 2, including nested ones.
+/// Most compares and operations of a transaction, including nested ones, whose keys the etcd API compares itself.
 pub const TXN_PARTS_MAX: usize = 512;
 /// Deepest nesting of a transaction of the HTTP API, including the outermost level.
 pub const TXN_DEPTH_MAX: usize = 4;

@@ -90,7 +90,7 @@ pub enum Operation {
     },
     /// Removes the key's expiry. For any kind of value in a leaderless keyspace.
     Persist,
-    /// Sets a field of a map, whatever its content was. Available from cluster version 2 on, like all that follow.
+    /// Sets a field of a map, whatever its content was.
     SetField {
         /// The field.
         field: Vec<u8>,
@@ -192,7 +192,7 @@ impl Operation {
         }
     }
 
-    /// Whether only restores use the operation. It needs cluster version 7.
+    /// Whether only restores use the operation.
     pub fn is_of_restore(&self) -> bool {
         matches!(self, Operation::AddUntil { .. })
     }

@@ -63,7 +63,7 @@ pub enum PeerBody {
     /// A message about the replacement of a member's disk: JSON, which only the server uses.
     #[prost(bytes = "bytes", tag = "20")]
     Members(bytes::Bytes),
-    /// A question about users or status, or its answer: JSON, which only the server uses. It needs cluster version 7.
+    /// A question about users or status, or its answer: JSON, which only the server uses.
     #[prost(bytes = "bytes", tag = "21")]
     Question(bytes::Bytes),
     /// Comparison of the states of a group's replicas.
@@ -119,7 +119,7 @@ pub struct SegmentBlock {
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub data: Option<bytes::Bytes>,
     /// In a request, the receiver only verifies its copy. In a response, that copy is intact and durable, or the group
-    /// has removed the segment; `data` is then empty. The field needs cluster version 7.
+    /// has removed the segment; `data` is then empty.
     #[prost(bool, tag = "6")]
     pub is_check: bool,
 }
@@ -178,7 +178,7 @@ pub struct ChannelMessage {
     /// The sender's counts of its earlier messages, which reveal a loss. Release 0.6.0 has none.
     #[prost(bytes = "bytes", tag = "5")]
     pub counts: bytes::Bytes,
-    /// Whether there are only counts, and no message. Sent from cluster version 12 on.
+    /// Whether there are only counts, and no message.
     #[prost(bool, tag = "6")]
     pub has_only_counts: bool,
 }

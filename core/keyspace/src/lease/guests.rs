@@ -24,7 +24,7 @@ use crate::{
 
 const _: () = assert!(SHARDS_MAX <= u64::BITS);
 
-/// A change of a lease's guests. Only nodes send it, never a client. Available from cluster version 10 on.
+/// A change of a lease's guests. Only nodes send it, never a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GuestCommand {
     /// Gives an existing lease guests.

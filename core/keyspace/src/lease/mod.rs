@@ -90,7 +90,7 @@ pub enum LeaseCommand {
         /// The lease.
         id: LeaseId,
     },
-    /// Like [`LeaseCommand::Revoke`], for a client that may write only some keys. Available from cluster version 8 on.
+    /// Like [`LeaseCommand::Revoke`], for a client that may write only some keys.
     RevokeWithin {
         /// The lease.
         id: LeaseId,
@@ -115,7 +115,7 @@ pub enum LeaseCommand {
         /// The new value of the key; `None` keeps the current one, or an empty one.
         value: Option<Vec<u8>>,
         /// Whether a new place skips the revision right after its predecessor's. The etcd API shows that number as the
-        /// predecessor's token. Available from cluster version 9 on.
+        /// predecessor's token.
         leaves_gap: bool,
     },
     /// Releases a place in the queue of a lock, unless it already holds the lock: a client that was notified in the
@@ -255,14 +255,14 @@ pub enum LeaseQuery {
         /// The lease.
         id: LeaseId,
     },
-    /// Reads the keys of a lease in another shard than its home. Only nodes send it, from cluster version 10 on.
+    /// Reads the keys of a lease in another shard than its home. Only nodes send it.
     ShowGuest {
         /// The lease.
         id: LeaseId,
         /// The shard of the guest.
         shard: u32,
     },
-    /// Lists those of some leases that a shard has, also as guests. Only nodes send it, from cluster version 10 on.
+    /// Lists those of some leases that a shard has, also as guests. Only nodes send it.
     Find {
         /// The shard.
         shard: u32,

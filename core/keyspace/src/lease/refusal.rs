@@ -6,8 +6,7 @@ use types::{
     lease::LEASE_ID_MAX,
     limits::{
         KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, LEASES_MAX,
-        LOCK_NAME_BYTES_MAX, OLD_LEASES_MAX, RANGE_ITEMS_MAX, SMALL_LEASE_KEYS_MAX, VALUE_BYTES_MAX,
-        is_reserved_key,
+        LOCK_NAME_BYTES_MAX, RANGE_ITEMS_MAX, SMALL_LEASE_KEYS_MAX, VALUE_BYTES_MAX, is_reserved_key,
     },
 };
 
@@ -56,15 +55,12 @@ pub fn refusal(outcome: &Outcome) -> Option<Problem> {
             "give the key a time to live of its own, or a granted lease",
         ),
         Outcome::Lease(LeaseOutcome::Full { id: None, .. }) => {
-            let message = format!(
-                "the shard has reached its limit of leases: {LEASES_MAX}, or {OLD_LEASES_MAX} below cluster version 10"
-            );
+            let message = format!("the shard has reached its limit of leases: {LEASES_MAX}");
             (ErrorCode::Overloaded, message, "revoke unneeded leases, or wait until some expire")
         }
         Outcome::Lease(LeaseOutcome::Full { id: Some(id), .. }) => {
             let message = format!(
-                "lease {id} has reached its limit of keys: {LEASE_KEYS_MAX}, or {SMALL_LEASE_KEYS_MAX} for an expiry \
-                 and below cluster version 10"
+                "lease {id} has reached its limit of keys: {LEASE_KEYS_MAX}, or {SMALL_LEASE_KEYS_MAX} for an expiry"
             );
             (ErrorCode::InvalidArgument, message, "bind the key to another lease")
         }

@@ -69,7 +69,7 @@ pub enum ProvisionalCommand {
         /// The counter.
         key: Vec<u8>,
     },
-    /// A step of the shard's restore from a backup. Available from cluster version 7 on.
+    /// A step of the shard's restore from a backup.
     Restore {
         /// The shard.
         shard: u32,

@@ -62,7 +62,7 @@ pub enum Restore {
         /// A revision far above that of the backup.
         revision: u64,
         /// Whether the group was emptied for this restore, which undid the commands of its idempotency keys. Such a
-        /// restore supersedes a running restore with another revision. Set from cluster version 9 on.
+        /// restore supersedes a running restore with another revision.
         replaces: bool,
     },
     /// Leases. Their time does not run yet.

@@ -51,12 +51,12 @@ pub struct Rewind {
     /// The keys, in ascending order.
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub keys: Vec<Vec<u8>>,
-    /// Whether a key gets its earlier deadline again, if that is after the entry's stamp. Set from cluster version 9 on.
+    /// Whether a key gets its earlier deadline again, if that is after the entry's stamp.
     #[prost(bool, tag = "6")]
     pub restores_deadlines: bool,
 }
 
-/// A query that prepares a rewind. Sent from cluster version 7 on.
+/// A query that prepares a rewind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RewindQuery {
     /// The revision at a wall-clock time.

@@ -51,12 +51,12 @@ pub enum Target {
     /// The number of the key's lease; 0 for no lease, and for a key that does not exist.
     Lease(u64),
     /// The decimal whole number in the value; 0 for a key that does not exist. Any other value is
-    /// [`TxnRefusal::NotANumber`]. Available from cluster version 9 on.
+    /// [`TxnRefusal::NotANumber`].
     Number(i64),
-    /// The digest of a whole range, which must be equal. Available from cluster version 11 on.
+    /// The digest of a whole range, which must be equal.
     Digest(RangeDigest),
     /// The mark of [`Txn::remember_success`]. It concerns no keys, and always holds: a request whose idempotency key
-    /// is used up does not run. Available from cluster version 11 on.
+    /// is used up does not run.
     UnusedIdempotencyKey,
 }
 
@@ -100,9 +100,9 @@ pub enum PutLease {
     Given(Option<LeaseId>),
     /// The current lease; [`TxnRefusal::KeyNotFound`] if the key does not exist.
     Keep,
-    /// No lease, but a deadline this many milliseconds after the entry's stamp. Available from cluster version 10 on.
+    /// No lease, but a deadline this many milliseconds after the entry's stamp.
     Ttl(u64),
-    /// Like [`PutLease::Keep`], but a missing key is created without a lease. Available from cluster version 11 on.
+    /// Like [`PutLease::Keep`], but a missing key is created without a lease.
     KeepIfAny,
 }
 

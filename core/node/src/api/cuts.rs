@@ -158,7 +158,7 @@ pub(crate) enum StepKind {
     PauseDependents { ms: u64 },
     /// Reports the position in the log, and ends this pause.
     Locate { ends: Option<PauseId> },
-    /// Reports the position, also of a new shard that is still being filled. Sent from cluster version 12 on.
+    /// Reports the position, also of a new shard that is still being filled.
     LocateCopy,
 }
 

@@ -1,4 +1,4 @@
-//! Requests of the Redis API to Raft keyspaces. All of them need cluster version 8.
+//! Requests of the Redis API to Raft keyspaces.
 //!
 //! # Blocking commands
 //!

@@ -183,8 +183,7 @@ impl World {
         self.hosts.iter().filter(|other| other.id != node && !other.gone).all(|other| host.contradicts(other))
     }
 
-    /// Acts as the operator of a machine with an empty disk or an old copy, like `quorate node replace` in a
-    /// cluster below version 7.
+    /// Acts as the operator of a machine with an empty disk or an old copy, in a world whose nodes are fixed.
     ///
     /// # Errors
     /// If an invariant is broken on the way.
