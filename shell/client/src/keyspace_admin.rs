@@ -283,12 +283,12 @@ impl Keyspace {
         replace: bool,
         section: Bytes,
     ) -> WriteCall<SectionRestored> {
-        let mut outgoing = Outgoing { body: section, ..self.unkeyed(Class::Write, Method::POST, "restore") };
-        // `quorate backup` reads shard 0 first.
-        outgoing.ask("in_order", "true");
+        let outgoing = Outgoing { body: section, ..self.unkeyed(Class::Write, Method::POST, "restore") };
         self.client
             .administer(outgoing)
             .header(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))
+            // `quorate backup` reads shard 0 first. Release 0.7.0 would refuse a query parameter.
+            .header(header::HeaderName::from_static("quorate-in-order"), HeaderValue::from_static("true"))
             .parameter("backup", backup)
             .parameter("shard", shard.to_string())
             .parameter("replace", replace.to_string())

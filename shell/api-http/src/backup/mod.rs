@@ -49,10 +49,10 @@ const REPLACE: Parameter = Parameter::query(
     "Whether to replace existing streams, and existing users of the etcd API.",
 );
 
-const IN_ORDER: Parameter = Parameter::query(
-    "in_order",
-    crate::route::parameters::flag,
-    "Whether the backup has read shard 0 before the other shards. An offset beyond its partition's end was then \
+const IN_ORDER: Parameter = Parameter::header(
+    "Quorate-In-Order",
+    || json!({"type": "string", "example": "true"}),
+    "Send `true` if the backup has read shard 0 before the other shards. An offset beyond its partition's end was then \
      committed on purpose, and is kept.",
 );
 
@@ -205,9 +205,9 @@ async fn restore(
     let shard = query.shard()?;
     let backup = backup_id(&mut query)?;
     let replace = query.flag("replace")?;
-    let is_read_in_order = query.flag(IN_ORDER.name)?;
+    let is_read_in_order = headers.get(IN_ORDER.name).is_some_and(|value| value == "true");
     let reshard = query.revision("reshard")?;
-    query.end("backup, shard, replace, in_order, reshard")?;
+    query.end("backup, shard, replace, reshard")?;
     let node = state.node()?;
     node.check(&[Need::Admin(keyspace.as_str().into())]).await?;
     let body = body::read(&state, &headers, body, deadline, CONTENT_BYTES_MAX).await?;

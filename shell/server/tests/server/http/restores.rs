@@ -99,14 +99,8 @@ async fn a_group_skips_no_new_record_after_the_restore_of_offsets_ahead_of_their
     }
     // The command line reads shard 0 first, so with a majority its offset counts as committed ahead on purpose.
     change(&node, Method::PUT, "ahead", json!({"shards": 2})).await;
-    let end = vec![Section::of(Kind::End, &End::default())];
-    for (shard, sections) in [(0, &first), (1, &confirmed), (0, &end)] {
-        let path = format!("/v1/keyspaces/ahead/restore?backup=ab&shard={shard}&in_order=true");
-        for section in sections {
-            let report = json(send(&node, Method::POST, &path, &[], section.encode()).await).await;
-            assert_eq!(report["changes"], json!([]), "{report}");
-        }
-    }
+    let in_order = [("quorate-in-order", "true")];
+    assert_eq!(restore(&node, "ahead", &[&first, &confirmed], &in_order).await, Vec::<String>::new());
     node.stop().await;
 }
 
