@@ -30,13 +30,11 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             txn::is_serializable(&request);
             commanded(txn::txn(&request).ok().map(Command::Txn));
         }),
-        "Compact" => {
-            of(bytes, |request: pb::CompactionRequest| match change::compact(request.revision, u32::MAX) {
-                Ok(Compaction::To(command)) => commanded(Some(command)),
-                Ok(Compaction::ToTheBeginning(txn)) => queried(Query::Txn(txn)),
-                Err(_) => {}
-            })
-        }
+        "Compact" => of(bytes, |request: pb::CompactionRequest| match change::compact(request.revision) {
+            Ok(Compaction::To(command)) => commanded(Some(command)),
+            Ok(Compaction::ToTheBeginning(txn)) => queried(Query::Txn(txn)),
+            Err(_) => {}
+        }),
         "Watch" => of(bytes, |request: pb::WatchRequest| {
             if let Some(pb::watch_request::RequestUnion::CreateRequest(create)) = &request.request_union {
                 let _ = watch::asked(create);

@@ -47,7 +47,7 @@ fn acknowledge(topics: &[share::TopicById<share::AcknowledgedPartition>], may_re
 }
 
 fn serve(request: &Request) -> Option<()> {
-    let (settings, mut users) = (Settings::new(3, 1, u32::MAX), Users::new([0; 32]));
+    let (settings, mut users) = (Settings::new(3, 1), Users::new([0; 32]));
     match request.api() {
         Api::ApiVersions => drop(round_trip::<ApiVersionsRequest>(request)),
         Api::CreateTopics => {

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use access::{Action, Change, Grant, Kind, Names, Need, PERSONAL, Record, Resource};
-use types::{ClusterVersion, Feature};
 
 use crate::{
     Code, Failure,
@@ -50,8 +49,6 @@ const OPERATIONS: [(i8, Action); 9] = [
     (DESCRIBE_CONFIGS, Action::DescribeConfigs),
     (ALTER_CONFIGS, Action::AlterConfigs),
 ];
-/// The actions that a cluster can store without [`Feature::AclActions`].
-const BROAD_ACTIONS: [Action; 3] = [Action::Read, Action::Write, Action::Manage];
 
 /// The ACLs that stand for a grant of an action: their operations, each with its own action.
 fn operations(kind: Kind, granted: Action) -> impl Iterator<Item = (i8, Action)> {
@@ -91,8 +88,8 @@ pub fn authorized_cluster_operations(keyspace: &str, meets: impl Fn(&Need<'_>) -
     needs.iter().filter(|(_, need)| meets(need)).map(|(operation, _)| 1_i32 << *operation).sum()
 }
 
-/// The operations of a pattern's ACLs that a filter's operation selects. Without [`Feature::AclActions`], `ALL` is
-/// stored as broad actions, so `ALL` selects all ACLs of a pattern that has `manage` or lacks `all`.
+/// The operations of a pattern's ACLs that a filter's operation selects. Releases before 0.4.0 stored `ALL` as
+/// `read`, `write` and `manage`, so `ALL` selects all ACLs of a pattern that has `manage` or lacks `all`.
 fn selected(wanted: i8, kind: Kind, actions: &BTreeSet<Action>) -> BTreeSet<i8> {
     let may_be_broad = actions.contains(&Action::Manage) || !actions.contains(&Action::All);
     let selects_all = wanted == ANY || (wanted == ALL && may_be_broad);
@@ -100,18 +97,10 @@ fn selected(wanted: i8, kind: Kind, actions: &BTreeSet<Action>) -> BTreeSet<i8> 
     all.map(|(operation, _)| operation).filter(|operation| selects_all || *operation == wanted).collect()
 }
 
-/// The broad actions that store an action. Describing has none, since each of them includes it.
-fn broad_actions(kind: Kind, action: Action) -> Vec<Action> {
-    let fits =
-        |broad: &Action| operations(kind, *broad).any(|(_, part)| [Action::All, part].contains(&action));
-    BROAD_ACTIONS.into_iter().filter(fits).collect()
-}
-
 /// The ACLs of the users of a record.
 pub struct Acls<'a> {
     keyspace: &'a str,
     record: &'a Record,
-    cluster_version: u32,
     /// The actions of each user on each pattern.
     actions: BTreeMap<Binding, BTreeSet<Action>>,
 }
@@ -224,7 +213,7 @@ fn invalid(reason: &str) -> Failure {
 
 impl<'a> Acls<'a> {
     /// The ACLs for the topics, groups and transactional IDs of `keyspace`.
-    pub fn of(record: &'a Record, keyspace: &'a str, cluster_version: u32) -> Acls<'a> {
+    pub fn of(record: &'a Record, keyspace: &'a str) -> Acls<'a> {
         let mut actions = BTreeMap::<Binding, BTreeSet<Action>>::new();
         for (name, role) in &record.roles {
             let Some(user) = name.strip_prefix(PERSONAL) else { continue };
@@ -236,7 +225,7 @@ impl<'a> Acls<'a> {
                 }
             }
         }
-        Acls { keyspace, record, cluster_version, actions }
+        Acls { keyspace, record, actions }
     }
 
     /// The ACLs that match a filter, by resource.
@@ -263,16 +252,13 @@ impl<'a> Acls<'a> {
         resources.collect()
     }
 
-    /// The changes for each new ACL.
-    pub fn create(mut self, acls: &[Acl]) -> Vec<Result<Vec<Change>, Failure>> {
-        let parsed: Vec<_> = acls.iter().map(|acl| self.parse(acl)).collect();
-        for (binding, action) in parsed.iter().flatten() {
-            self.actions.entry(binding.clone()).or_default().insert(*action);
-        }
-        parsed
-            .into_iter()
-            .map(|acl| acl.and_then(|(binding, action)| self.grants(&binding, action)))
-            .collect()
+    /// The change for each new ACL.
+    pub fn create(&self, acls: &[Acl]) -> Vec<Result<Change, Failure>> {
+        let grant = |(binding, action): (Binding, Action)| Change::Grant {
+            role: binding.role(),
+            grant: binding.grant(self.keyspace, action),
+        };
+        acls.iter().map(|acl| self.parse(acl).map(grant)).collect()
     }
 
     fn parse(&self, acl: &Acl) -> Result<(Binding, Action), Failure> {
@@ -284,22 +270,6 @@ impl<'a> Acls<'a> {
             Some((_, action)) if has_acl(binding.kind, action) => Ok((binding, action)),
             _ => Err(invalid("this type of resource does not have the operation")),
         }
-    }
-
-    fn grants(&self, binding: &Binding, action: Action) -> Result<Vec<Change>, Failure> {
-        let actions = match self.cluster_version.has(Feature::AclActions) {
-            true => vec![action],
-            false => broad_actions(binding.kind, action),
-        };
-        let is_storable = |other: &Action| !broad_actions(binding.kind, *other).is_empty();
-        if actions.is_empty() && !self.actions[binding].iter().any(is_storable) {
-            return Err(invalid(
-                "this cluster version cannot allow the operation without others; run quorate upgrade finalize",
-            ));
-        }
-        let grant =
-            |action| Change::Grant { role: binding.role(), grant: binding.grant(self.keyspace, action) };
-        Ok(actions.into_iter().map(grant).collect())
     }
 
     /// Removes the ACLs that a filter matches, adds the changes, and returns the removed ACLs. The parts of
@@ -324,7 +294,6 @@ impl<'a> Acls<'a> {
 #[cfg(test)]
 mod tests {
     use access::{Actor, Rights};
-    use types::versions::NEWEST;
 
     use super::*;
 
@@ -354,24 +323,22 @@ mod tests {
         record.apply(changes, &Actor { user: "", rights: &Rights::root() }).unwrap();
     }
 
-    /// Returns whether each ACL was created.
-    fn create(record: &mut Record, version: u32, operations: &[i8]) -> Vec<bool> {
+    fn create(record: &mut Record, operations: &[i8]) {
         let acls: Vec<_> = operations.iter().copied().map(acl).collect();
-        let results = Acls::of(record, "default", version).create(&acls);
-        results.iter().flatten().for_each(|changes| apply(record, changes));
-        record.encode_for(version).unwrap();
-        results.iter().map(Result::is_ok).collect()
+        for change in Acls::of(record, "default").create(&acls) {
+            apply(record, &[change.unwrap()]);
+        }
     }
 
-    fn delete(record: &mut Record, version: u32, operation: i8) -> Vec<i8> {
+    fn delete(record: &mut Record, operation: i8) -> Vec<i8> {
         let mut changes = Vec::new();
-        let deleted = Acls::of(record, "default", version).delete(&filter(operation), &mut changes);
+        let deleted = Acls::of(record, "default").delete(&filter(operation), &mut changes);
         apply(record, &changes);
         deleted.iter().map(|acl| acl.operation).collect()
     }
 
     fn shown(record: &Record) -> Vec<i8> {
-        let resources = Acls::of(record, "default", NEWEST).describe(&filter(ANY));
+        let resources = Acls::of(record, "default").describe(&filter(ANY));
         resources.iter().flat_map(|resource| &resource.acls).map(|acl| acl.operation).collect()
     }
 
@@ -381,32 +348,25 @@ mod tests {
             let chosen = OPERATIONS.iter().enumerate().filter(|(at, _)| set & (1 << at) != 0);
             let chosen: Vec<i8> = chosen.map(|(_, (operation, _))| *operation).collect();
             let mut record = with_ann();
-            create(&mut record, NEWEST, &chosen);
-            assert_eq!(Acls::of(&record, "other", NEWEST).describe(&filter(ANY)), []);
+            create(&mut record, &chosen);
+            assert_eq!(Acls::of(&record, "other").describe(&filter(ANY)), []);
             for (at, operation) in chosen.iter().enumerate() {
                 assert_eq!(shown(&record), chosen[at..]);
-                assert_eq!(delete(&mut record, NEWEST, *operation), [*operation]);
+                assert_eq!(delete(&mut record, *operation), [*operation]);
             }
             assert!(record.roles.values().all(|role| role.grants.is_empty()));
         }
     }
 
     #[test]
-    fn the_acls_of_an_earlier_version_end_as_they_were_granted() {
-        let (mut record, earlier) = (with_ann(), Feature::AclActions.since() - 1);
-        assert_eq!(create(&mut record, earlier, &[DESCRIBE]), [false]);
-        assert_eq!(create(&mut record, earlier, &[DESCRIBE, WRITE, CREATE]), [true; 3]);
-        assert_eq!(shown(&record), [WRITE, CREATE, DELETE, ALTER, ALTER_CONFIGS]);
-        assert_eq!(create(&mut record, earlier, &[ALL]), [true]);
-        assert_eq!(delete(&mut record.clone(), NEWEST, ALL), shown(&record));
-        assert_eq!(delete(&mut record.clone(), earlier, ALTER), [CREATE, DELETE, ALTER, ALTER_CONFIGS]);
-        assert_eq!(delete(&mut record, NEWEST, CREATE), [CREATE, DELETE, ALTER, ALTER_CONFIGS]);
-        assert_eq!(delete(&mut record, NEWEST, ALL), [READ, WRITE]);
-
-        let of_transaction = |operation| Acl { resource_type: 5, ..acl(operation) };
-        let changes = Acls::of(&record, "default", earlier).create(&[of_transaction(ALL)]).remove(0);
-        apply(&mut record, &changes.unwrap());
-        assert_eq!(delete(&mut record, NEWEST, ALL), [WRITE]);
+    fn stored_grants_of_manage_end_as_they_were_granted() {
+        let (mut record, binding) = (with_ann(), Binding::of_acl(&acl(ALL)).unwrap());
+        let grant = |action| Change::Grant { role: binding.role(), grant: binding.grant("default", action) };
+        apply(&mut record, &[Action::Read, Action::Write, Action::Manage].map(grant));
+        assert_eq!(shown(&record), [READ, WRITE, CREATE, DELETE, ALTER, ALTER_CONFIGS]);
+        assert_eq!(delete(&mut record.clone(), ALL), shown(&record));
+        assert_eq!(delete(&mut record, CREATE), [CREATE, DELETE, ALTER, ALTER_CONFIGS]);
+        assert_eq!(delete(&mut record, ALL), [READ, WRITE]);
         assert!(shown(&record).is_empty());
     }
 
@@ -423,7 +383,7 @@ mod tests {
             Acl { principal: "User:*".into(), ..acl(READ) },
             Acl { principal: "User:bob".into(), ..acl(READ) },
         ] {
-            let results = Acls::of(&with_ann(), "default", NEWEST).create(std::slice::from_ref(&rejected));
+            let results = Acls::of(&with_ann(), "default").create(std::slice::from_ref(&rejected));
             assert!(results[0].is_err(), "{rejected:?}");
         }
     }

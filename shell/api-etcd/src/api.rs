@@ -12,7 +12,7 @@ use gateway::{Caller, Gateway, NodeHandle, NodeView, ReplicaView, Scope, WatchHa
 use keyspace::{Query, QueryAnswer};
 use node::{NodeStatus, Op, Reply, Request};
 use tonic::{Code, Status};
-use types::{ErrorCode, NodeId, Problem, Receipt, topology::NodeState, versions};
+use types::{ErrorCode, NodeId, Problem, Receipt, topology::NodeState};
 
 use super::{call::Call, health};
 use crate::{member_id::member_id, memory::ResponseMemory, metrics::EtcdMetrics};
@@ -104,11 +104,6 @@ impl EtcdApi {
     /// The state that the node publishes; `None` while it starts.
     pub(super) fn view(&self) -> Option<&NodeView> {
         self.0.gateway.view().ok()
-    }
-
-    /// The cluster's version, as far as this node knows it.
-    pub(super) fn cluster_version(&self) -> u32 {
-        self.view().map_or(versions::FIRST, NodeView::cluster_version)
     }
 
     /// Whether a node is a voter or a data node, as far as this node knows.

@@ -120,7 +120,7 @@ impl KafkaApi {
 
     /// The cluster's version, as far as this node knows it.
     pub(super) fn cluster_version(&self) -> u32 {
-        self.gateway().view().map_or(versions::FIRST, |node| node.cluster_version())
+        self.gateway().view().map_or(versions::FLOOR, |node| node.cluster_version())
     }
 
     pub(super) fn config(&self) -> &KafkaDoor {
@@ -197,15 +197,8 @@ impl KafkaApi {
         RuleSet::of_cluster(self.cluster_version()).limits()
     }
 
-    /// Longest timeout of a transaction, in milliseconds.
-    pub(super) fn transaction_ms_max(&self) -> u64 {
-        self.config().transaction_max_timeout_ms.min(self.limits().transaction_ms)
-    }
-
     pub(super) fn settings(&self) -> Settings {
-        let cluster_version = self.keyspace.node().cluster_version();
-        Settings::new(self.replicas(), self.config().default_partitions, cluster_version)
-            .with_shards(self.keyspace.shards())
+        Settings::new(self.replicas(), self.config().default_partitions).with_shards(self.keyspace.shards())
     }
 }
 
@@ -242,7 +235,7 @@ async fn review(kafka_api: &KafkaApi) {
         if let Ok(topics) = kafka_api.keyspace.topics(Read::Eventual).await
             && let Ok(overview) = kafka_api.keyspace.overview(Read::Eventual).await
         {
-            let current = Some((topics.version(), kafka_api.cluster_version()));
+            let current = Some(topics.version());
             if reviewed != current {
                 (reviewed, warnings) = (current, kafka::topic_warnings(&topics, kafka_api.limits()));
             }

@@ -180,7 +180,7 @@ impl Call {
         {
             self.session.librdkafka.get_or_init(|| request.librdkafka_release());
         }
-        self.respond(&ApiVersionsResponse::to(self.version(), self.kafka_api().cluster_version()))
+        self.respond(&ApiVersionsResponse::to(self.version()))
     }
 
     pub(super) fn decode<T: Wire>(&self) -> Result<T, Close> {

@@ -115,9 +115,6 @@ async fn settings_of(
 /// A group that cannot have settings shows the defaults.
 async fn group_settings(call: &Call, name: &str) -> Result<GroupSettings, Failure> {
     call.groups().precheck(name).await?;
-    if share::check_version(call.kafka_api().cluster_version()).is_err() {
-        return Ok(GroupSettings::new());
-    }
     match call.kafka_api().keyspace().group_settings(name, Read::Strong).await {
         Err(failure) if failure == share::other_kind() => Ok(GroupSettings::new()),
         result => result,
@@ -174,7 +171,6 @@ async fn alter_group(
 ) -> Result<(), Failure> {
     let keyspace = call.kafka_api().keyspace();
     call.groups().check(name).await?;
-    share::check_version(call.kafka_api().cluster_version())?;
     let (mut changes, stored) = (changes?, keyspace.group_settings(name, Read::Strong).await?);
     changes.retain(|name, value| stored.get(name) != value.as_ref());
     if validate_only || changes.is_empty() {

@@ -5,7 +5,7 @@
 
 use kafka::{Api, Code, Failure};
 use stream::{Answer, Producer, Query, Refusal, TransactionState};
-use types::{ClusterVersion, Feature, contract::Read};
+use types::contract::Read;
 
 use super::{Call, keyspace::FIRST_SHARD, transactions::BUMPS_FROM};
 
@@ -26,7 +26,7 @@ pub(super) async fn explains(
     failure: &Failure,
 ) -> Result<bool, Failure> {
     let keyspace = call.kafka_api().keyspace();
-    if !may_explain(failure) || !keyspace.node().cluster_version().has(Feature::StreamInspection) {
+    if !may_explain(failure) {
         return Ok(false);
     }
     let query = Query::Transaction { id: id.to_owned() };

@@ -21,9 +21,7 @@ use stream::{
     Overview, Query, Refusal,
 };
 use tokio::time::timeout;
-use types::{
-    ClusterId, ClusterVersion, ErrorCode, Feature, GroupId, NodeId, Problem, SessionToken, contract::Read,
-};
+use types::{ClusterId, ErrorCode, GroupId, NodeId, Problem, SessionToken, contract::Read};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Time limit of a request to the node. Clients wait for 30 s by default.
@@ -295,7 +293,7 @@ impl Keyspace {
             // Another replica may answer, and must not be behind the version.
             (options.read, options.session) = (Some(Read::Causal), session);
         }
-        let last = self.cached_in(group).filter(|last| last.version() > 0 && self.has(Feature::KafkaLimits));
+        let last = self.cached_in(group).filter(|last| last.version() > 0);
         if let Some(last) = last {
             let changes = Query::Changes { since: last.version() };
             if let (Answer::Changes(Some(changes)), _) =
@@ -307,11 +305,8 @@ impl Keyspace {
         Ok(self.remember(group, version, self.list(options).await?))
     }
 
-    /// The defaults of topics, and the numbers of clients. All are empty until the upgrade is finalized.
+    /// The defaults of topics, and the numbers of clients.
     pub(super) async fn overview(&self, read: Read) -> Result<Overview, Failure> {
-        if !self.has(Feature::KafkaLimits) {
-            return Ok(Overview::default());
-        }
         match self.query_prechecked(Some(FIRST_SHARD), Query::Overview, read).await? {
             Answer::Overview(overview) => Ok(overview),
             _ => Err(unexpected().into()),
@@ -326,10 +321,6 @@ impl Keyspace {
             Ok(_) => Err(unexpected().into()),
             Err(failure) => Err(kafka::share::for_share_group(failure)),
         }
-    }
-
-    fn has(&self, feature: Feature) -> bool {
-        self.node.cluster_version().has(feature)
     }
 
     /// The topics while the first shard has no leader: from one of its replicas, or else from the last listing. Another
@@ -428,21 +419,6 @@ impl Keyspace {
     fn cached_in(&self, group: GroupId) -> Option<Arc<Topics>> {
         let known = self.known();
         known.checked.filter(|(listed, _)| *listed == group).map(|_| known.topics.clone())
-    }
-
-    /// Whether a transaction can write to all shards.
-    pub(super) fn has_guests(&self) -> bool {
-        self.has(Feature::ThirdStreamRules)
-    }
-
-    /// The refusal of a transaction's write to a spread stream during an upgrade.
-    pub(super) fn check_transactional(&self, stream: &stream::Stream) -> Result<(), Failure> {
-        if !stream.is_spread(self.shards()) || self.has_guests() {
-            return Ok(());
-        }
-        let failure = Refusal::spread(&stream.name, "a transactional write").into();
-        self.log_refusal("transaction", &failure);
-        Err(failure)
     }
 
     /// Logs a refusal of which the client sees only a code.

@@ -12,6 +12,7 @@ use gateway::unexpected;
 use kafka::{
     Code, Failure, Role, Topics,
     messages::{ProduceRequest, ProduceResponse, ProducedPartition, RecordError},
+    settings::Settings,
 };
 use stream::{
     BatchPosition, Change, ChangeResult, Command, Partition, Producer, Refusal,
@@ -229,7 +230,7 @@ async fn admit(
     producers: Option<&Producers>,
 ) -> Vec<Result<UncheckedBatch, Failure>> {
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
-    let (keyspace, settings) = (kafka_api.keyspace(), kafka_api.settings());
+    let keyspace = kafka_api.keyspace();
     let server_limit = kafka_api.limits().batch_bytes;
     let (mut leaders, mut batches) = (Leaders::new(keyspace), Vec::new());
     for (call, request) in requests {
@@ -239,9 +240,6 @@ async fn admit(
             for part in &topic.partitions {
                 let admitted = async {
                     permitted.clone()?;
-                    if let (Ok(stream), Some(_)) = (&stream, &request.transactional_id) {
-                        keyspace.check_transactional(stream)?;
-                    }
                     if let Some(producers) = producers {
                         check_transaction(call, producers, request.transactional_id.as_ref(), &part.records)?;
                     }
@@ -259,7 +257,7 @@ async fn admit(
                         to: (leader.shard(), leader.term()),
                         at: Partition::new(&topic.name, part.index.cast_unsigned()),
                         bytes: part.records.clone(),
-                        rules: settings.batch_rules(contract, wall_ms),
+                        rules: Settings::batch_rules(contract, wall_ms),
                         message_set_limit: (call.version() < message_sets::PRODUCES_BATCHES_FROM)
                             .then_some(limit),
                     })
@@ -331,7 +329,6 @@ async fn enlist(kafka_api: &KafkaApi, batches: &mut [Result<(ShardTerm, Batch), 
         if let Ok(((shard, _), (at, bytes))) = batch
             && *shard != FIRST_SHARD
             && let Some(header) = Header::parse(bytes).ok().filter(Header::is_transactional)
-            && kafka_api.keyspace().has_guests()
         {
             let (partitions, indexes) =
                 guests.entry((header.producer_id, header.producer_epoch)).or_default();

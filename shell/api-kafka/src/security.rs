@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::OnceLock};
 
-use access::{Action, Change, Need, Record};
+use access::{Change, Need, Record};
 use gateway::kafka_users;
 use kafka::{
     Code, Failure, Role,
@@ -166,8 +166,7 @@ pub(super) fn describe_tokens(call: &Call) -> Result<Response, Close> {
 }
 
 fn acls_of<'a>(call: &'a Call, record: &'a Record) -> Acls<'a> {
-    let kafka_api = call.kafka_api();
-    Acls::of(record, &kafka_api.config().keyspace, kafka_api.keyspace().node().cluster_version())
+    Acls::of(record, &call.kafka_api().config().keyspace)
 }
 
 pub(super) async fn describe_acls(call: &Call) -> Result<Response, Close> {
@@ -186,17 +185,7 @@ pub(super) async fn create_acls(call: &Call) -> Result<Response, Close> {
         Ok(record) => acls_of(call, &record).create(&acls),
         Err(failure) => vec![Err(failure); acls.len()],
     };
-    let changes: Vec<Change> = planned.iter().flatten().flatten().cloned().collect();
-    let is_broad = changes
-        .iter()
-        .any(|change| matches!(change, Change::Grant { grant, .. } if grant.action == Action::Manage));
-    let applied = apply(call, changes).await;
-    if is_broad && applied.is_ok() {
-        tracing::warn!(
-            "an ACL was stored as `manage`, which allows creating, altering and deleting; to allow less, run \
-             `quorate upgrade finalize`, then remove the ACL and add it again"
-        );
-    }
+    let applied = apply(call, planned.iter().flatten().cloned().collect()).await;
     let results = planned.into_iter().map(|planned| {
         let (error_code, error_message) = Role::Controller.report(&planned.and_then(|_| applied.clone()));
         CreatedAcl { error_code, error_message }

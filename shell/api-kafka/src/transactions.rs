@@ -40,13 +40,12 @@ async fn init(call: &Call, request: InitProducerIdRequest) -> Result<ChangeResul
     };
     call.transactions().check_write(&id).await?;
     let timeout_ms = u64::from(request.transaction_timeout_ms.cast_unsigned());
-    let longest_ms = call.kafka_api().transaction_ms_max();
+    let longest_ms = call.kafka_api().config().transaction_max_timeout_ms;
     if !(1..=longest_ms).contains(&timeout_ms) {
-        let is_set = longest_ms == call.kafka_api().config().transaction_max_timeout_ms;
-        let step =
-            if is_set { "raise transaction_max_timeout_ms in [kafka]" } else { "finalize the upgrade" };
-        let failure = Code::INVALID_TRANSACTION_TIMEOUT
-            .because(format!("transaction.timeout.ms is {timeout_ms}; use 1 to {longest_ms}, or {step}"));
+        let failure = Code::INVALID_TRANSACTION_TIMEOUT.because(format!(
+            "transaction.timeout.ms is {timeout_ms}; use 1 to {longest_ms}, or raise \
+             transaction_max_timeout_ms in [kafka]"
+        ));
         call.kafka_api().keyspace().log_refusal("transaction", &failure);
         return Err(failure);
     }
@@ -104,22 +103,6 @@ async fn add(call: &Call, request: PartitionsToAdd) -> Result<AddedPartitions, C
                 .map_or(Code::UNKNOWN_TOPIC_OR_PARTITION, |_| Code::OPERATION_NOT_ATTEMPTED)
         });
     };
-    let keyspace = call.kafka_api().keyspace();
-    let is_refused =
-        |name: &str| known.get(name).is_some_and(|stream| keyspace.check_transactional(stream).is_err());
-    if topics.iter().any(|topic| is_refused(&topic.name)) {
-        // librdkafka aborts after this refusal, and would fail for good if no transaction were open.
-        if !verify_only {
-            let open = |by| Change::Join { by, partitions: Vec::new() };
-            let (code, ..) = apply(call, transactional_id.clone(), producer_id, producer_epoch, open).await?;
-            if code != Code::NONE {
-                return respond(&|_, _| code);
-            }
-        }
-        return respond(&|name, _| {
-            if is_refused(name) { Code::POLICY_VIOLATION } else { Code::OPERATION_NOT_ATTEMPTED }
-        });
-    }
     if verify_only {
         let added = added(call, &transactional_id, Producer { id: producer_id, epoch: producer_epoch }).await;
         return respond(&|name, index| match &added {
@@ -200,7 +183,7 @@ async fn complete_abort(
         result
     } else if bumps {
         // The client takes its next epoch from the response. Its timeout is not known any more.
-        let timeout_ms = call.kafka_api().transaction_ms_max();
+        let timeout_ms = call.kafka_api().config().transaction_max_timeout_ms;
         call.leader()
             .await?
             .change(Change::InitTransactions { id, timeout_ms, current: Some(producer) })

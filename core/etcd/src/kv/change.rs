@@ -3,7 +3,6 @@
 use keyspace::{
     Command, Expect, KeyRange, Keys, Outcome, PutLease, PutValue, Txn, TxnOp, TxnOutcome, TxnResult,
 };
-use types::{ClusterVersion, Feature};
 
 use super::check;
 use crate::{
@@ -102,21 +101,17 @@ pub enum Compaction {
     ToTheBeginning(Txn),
 }
 
-/// The operation for a compaction. Revision 1 is that of an empty store. Below cluster version 7, the compaction also
-/// removes the changes of the revision itself, since earlier releases know no other command.
+/// The operation for a compaction. Revision 1 is that of an empty store.
 ///
 /// # Errors
 /// etcd's error for a revision that no store ever had.
-pub fn compact(revision: i64, cluster_version: u32) -> Result<Compaction, Refused> {
+pub fn compact(revision: i64) -> Result<Compaction, Refused> {
     match u64::try_from(revision) {
         Err(_) => Err(COMPACTED),
         Ok(0 | 1) => {
             let range = KeyRange { start: Vec::new(), end: None };
             let op = TxnOp::Range { range, limit: 1, keys_only: true, count: false, at: Some(0) };
             Ok(Compaction::ToTheBeginning(Txn { then: vec![op], ..Txn::default() }))
-        }
-        Ok(shown) if !cluster_version.has(Feature::CompactBefore) => {
-            Ok(Compaction::To(Command::Compact { revision: shown - 1, shard: None }))
         }
         Ok(shown) => Ok(Compaction::To(Command::CompactBefore { revision: shown - 1, shard: None })),
     }

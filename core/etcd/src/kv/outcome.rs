@@ -1,7 +1,7 @@
 //! Errors for failed commands, transactions and reads, with etcd's message where etcd has a matching one.
 
 use keyspace::{LeaseOutcome, Outcome, TxnOutcome, TxnRefusal, history::NotReadable};
-use types::limits::{LEASE_KEYS_MAX, LEASES_MAX, OLD_LEASES_MAX, SMALL_LEASE_KEYS_MAX};
+use types::limits::{LEASE_KEYS_MAX, LEASES_MAX, SMALL_LEASE_KEYS_MAX};
 
 use crate::error::{
     COMPACTED, Code, FUTURE_REVISION, KEY_NOT_FOUND, LEASE_EXISTS, LEASE_NOT_FOUND, NO_SPACE,
@@ -94,15 +94,15 @@ pub fn of_lease(outcome: &LeaseOutcome) -> Option<Refused> {
             Code::ResourceExhausted,
             format!(
                 "quorate: the limit of {LEASE_KEYS_MAX} keys is reached for lease {} ({SMALL_LEASE_KEYS_MAX} for an \
-                 expiry, and below cluster version 10); grant another lease for the next keys",
+                 expiry); grant another lease for the next keys",
                 id.0
             ),
         )),
         LeaseOutcome::Full { id: None, .. } => Some(Refused::new(
             Code::ResourceExhausted,
             format!(
-                "quorate: the limit of {LEASES_MAX} leases is reached ({OLD_LEASES_MAX} below cluster version 10); \
-                 revoke some, or bind several keys to one lease"
+                "quorate: the limit of {LEASES_MAX} leases is reached; revoke some, or bind several keys to one \
+                 lease"
             ),
         )),
     }

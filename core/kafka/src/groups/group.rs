@@ -18,7 +18,7 @@ use super::{
     share::Share,
     stored::Membership,
 };
-use crate::{Code, Failure, Pattern, Topics};
+use crate::{Code, Failure, Topics};
 
 /// A member's request.
 #[derive(Clone, Debug)]
@@ -181,7 +181,7 @@ impl Group {
             membership,
             topics: Arc::default(),
             // The next store may precede the first request that brings the version.
-            cluster_version: if known.is_some() { Feature::KnownTopics.since() } else { versions::FIRST },
+            cluster_version: if known.is_some() { Feature::KnownTopics.since() } else { versions::FLOOR },
             new_partitions: NewPartitions::resume(known.unwrap_or_default()),
             salt,
             initial_delay_ms,
@@ -289,21 +289,8 @@ impl Group {
     }
 
     fn dispatch(&mut self, arrival: &Arrival, request: Request) -> Result<(), Failure> {
-        const MIXED: &str = "the heartbeat was not applied: the group's members use the classic protocol; stop them \
-                             all, or finalize the upgrade to cluster version 7: quorate upgrade finalize";
-        // A leader of an earlier release would assign nothing for an expression that it cannot compile.
-        if let Request::Consumer(ConsumerGroupHeartbeatRequest { subscribed_topic_regex: Some(text), .. }) =
-            &request
-            && let Err(problem) =
-                versions::require("this expression", Feature::KafkaLimits.since(), self.cluster_version)
-            && !Pattern::suits_earlier_releases(text)
-        {
-            Pattern::new(text)?;
-            return Err(Code::INVALID_REGULAR_EXPRESSION.because(Failure::from(problem).to_string()));
-        }
         let is_empty = self.is_empty();
         let (out, topics) = (&mut self.unstored, &*self.topics);
-        let may_mix = self.cluster_version.has(Feature::MixedGroups);
         let result = match (&mut self.membership, request) {
             (Membership::Classic(group), Request::Join(request)) => group.join(arrival, request, out),
             (Membership::Classic(group), Request::Sync(request)) => group.sync(arrival, request, out),
@@ -313,7 +300,6 @@ impl Group {
             (Membership::Consumer(group), Request::Consumer(request)) => {
                 return group.heartbeat(arrival, request, topics, out);
             }
-            (Membership::Consumer(_), Request::Join(_)) if !may_mix => Err(Code::INCONSISTENT_GROUP_PROTOCOL),
             (Membership::Consumer(group), Request::Join(request)) => {
                 group.join(arrival, request, topics, out)
             }
@@ -326,9 +312,6 @@ impl Group {
             (Membership::Classic(group), Request::Consumer(request)) => {
                 if request.member_epoch != 0 {
                     return Err(unknown_member());
-                }
-                if !may_mix {
-                    return Err(Code::GROUP_ID_NOT_FOUND.because(MIXED));
                 }
                 // The group stays classic if the heartbeat is refused.
                 let mut converted = Consumer::from_classic(group, topics, arrival.now_ms)?;

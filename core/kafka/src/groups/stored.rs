@@ -19,9 +19,9 @@ use super::{
 };
 use crate::{Code, Failure};
 
-/// First byte of a group with members of both protocols. It needs cluster version 7.
+/// First byte of a group with members of both protocols.
 const MIXED: u8 = 2;
-/// First byte of a share group. It needs cluster version 12.
+/// First byte of a share group.
 const SHARE: u8 = 4;
 /// First byte of a group with its known topics. It needs cluster version 13.
 const WITH_TOPICS: u8 = 5;

@@ -1,16 +1,14 @@
 //! Messages about versions, brokers and leaders.
 
-use types::ClusterVersion;
-
 use crate::{
     Api, Code,
     codec::{EmptyArray, Uuid, messages},
 };
 
 /// Kafka's features with their levels: the transactions of KIP-890, and the groups of KIP-848 and KIP-932.
-const FEATURES: [(&str, i16); 3] = [("transaction.version", 2), ("group.version", 1), (SHARE_FEATURE, 1)];
-/// The feature that is finalized together with the cluster's shared groups.
-const SHARE_FEATURE: &str = "share.version";
+const FEATURES: [(&str, i16); 3] = [("transaction.version", 2), ("group.version", 1), ("share.version", 1)];
+/// Clients ignore finalized features whose epoch is below one that they have seen.
+const FEATURES_EPOCH: i64 = 2;
 
 messages! {
     struct ApiVersionsRequest {
@@ -208,7 +206,7 @@ impl ApiVersionsRequest {
 impl ApiVersionsResponse {
     /// The response to a request of this version. It lists the versions even if it refuses the request, so that the
     /// client can retry.
-    pub fn to(version: i16, cluster_version: u32) -> ApiVersionsResponse {
+    pub fn to(version: i16) -> ApiVersionsResponse {
         let offer = |api: &Api| {
             let (min_version, max_version) = api.versions().into_inner();
             ApiVersion { api_key: *api as i16, min_version, max_version }
@@ -216,9 +214,7 @@ impl ApiVersionsResponse {
         let is_served = Api::ApiVersions.versions().contains(&version);
         let supported =
             FEATURES.map(|(name, level)| Feature { name: name.into(), min_version: 1, max_version: level });
-        let has_shares = cluster_version.has(types::Feature::SharedGroups);
-        let finalized = FEATURES.into_iter().filter(|(name, _)| has_shares || *name != SHARE_FEATURE);
-        let finalized = finalized.map(|(name, level)| FinalizedFeature {
+        let finalized = FEATURES.map(|(name, level)| FinalizedFeature {
             name: name.into(),
             max_version_level: level,
             min_version_level: level,
@@ -228,8 +224,8 @@ impl ApiVersionsResponse {
             api_keys: Api::ALL.iter().map(offer).collect(),
             throttle_time_ms: 0,
             supported_features: supported.into(),
-            finalized_features_epoch: 1 + i64::from(has_shares),
-            finalized_features: finalized.collect(),
+            finalized_features_epoch: FEATURES_EPOCH,
+            finalized_features: finalized.into(),
         }
     }
 }

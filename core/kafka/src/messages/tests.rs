@@ -103,7 +103,7 @@ fn java_4_4_selects_the_expected_versions() {
         format!("{}:{version}", offer.api_key)
     };
     assert_eq!(
-        ApiVersionsResponse::to(4, u32::MAX).api_keys.iter().map(select).collect::<Vec<_>>().join(" "),
+        ApiVersionsResponse::to(4).api_keys.iter().map(select).collect::<Vec<_>>().join(" "),
         "0:12 1:17 2:11 3:12 8:9 9:9 10:6 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 24:5 \
          25:4 26:5 28:5 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 41:3 42:2 43:2 44:1 46:0 47:0 48:1 50:0 \
          51:0 55:2 60:2 61:0 65:0 66:2 68:1 69:1 74:1 75:0 76:1 77:1 78:2 79:2 90:1 91:0 92:0"
@@ -112,8 +112,7 @@ fn java_4_4_selects_the_expected_versions() {
 
 #[test]
 fn only_api_versions_is_answered_in_an_unknown_version() {
-    let response =
-        request(theirs::ApiKey::ApiVersions, 99).unwrap().respond(&ApiVersionsResponse::to(99, u32::MAX));
+    let response = request(theirs::ApiKey::ApiVersions, 99).unwrap().respond(&ApiVersionsResponse::to(99));
     let response =
         theirs::ApiVersionsResponse::decode(&mut Bytes::from(response.concat()).slice(8..), 0).unwrap();
     assert_eq!((response.error_code, response.api_keys.len()), (35, Api::ALL.len()));
@@ -124,17 +123,6 @@ fn only_api_versions_is_answered_in_an_unknown_version() {
         let Err(error @ FrameError::Unsupported { .. }) = request(key, version) else { panic!("{key:?}") };
         assert!(error.to_string().starts_with(cause), "{error}");
     }
-}
-
-#[test]
-fn share_groups_are_finalized_with_the_cluster_version() {
-    let names = |cluster_version| {
-        let features = ApiVersionsResponse::to(4, cluster_version).finalized_features;
-        Vec::from_iter(features.into_iter().map(|feature| feature.name))
-    };
-    let since = types::Feature::SharedGroups.since();
-    assert_eq!(names(since - 1), ["transaction.version", "group.version"]);
-    assert_eq!(names(since), ["transaction.version", "group.version", "share.version"]);
 }
 
 #[test]

@@ -46,11 +46,6 @@ impl Pattern {
         }
     }
 
-    /// Whether releases before cluster version 10 can compile an expression.
-    pub(crate) fn suits_earlier_releases(text: &str) -> bool {
-        text.len() <= PATTERN_BYTES_MAX && automaton(text).is_ok_and(|nfa| table(&nfa).is_ok())
-    }
-
     /// Whether the expression matches the whole name.
     pub fn matches(&self, name: &str) -> bool {
         match &self.0 {

@@ -1,6 +1,6 @@
 //! Settings as DescribeConfigs shows them.
 
-use stream::{Contract, RuleSet, SPREAD, TopicDefaults};
+use stream::{Contract, SPREAD, TopicDefaults, limits::LARGE_BATCH_BYTES_MAX};
 
 use super::{
     Settings, is_spread,
@@ -27,12 +27,12 @@ impl Settings {
             described(SPREAD, Kind::Boolean, is_spread(contract).to_string(), source)
         });
         let described = SETTINGS.iter().map(|setting| {
-            let own = self.own_value(contract, setting).map(|value| self.within_limit(setting, value));
+            let own = self.own_value(contract, setting).map(|value| Settings::within_limit(setting, value));
             let default = self.default_value(setting);
             let documentation = match setting.effect {
                 _ if setting.name == MESSAGE_BYTES => {
                     let bytes = contract.message_bytes_max().to_string();
-                    Some(format!("In effect: {}.", self.within_limit(setting, bytes)))
+                    Some(format!("In effect: {}.", Settings::within_limit(setting, bytes)))
                 }
                 Effect::Mapped { get, .. } => Some(format!("In effect: {}.", get(contract, self.replicas))),
                 Effect::Hint(_) => Some("Stored without effect.".to_owned()),
@@ -80,7 +80,7 @@ impl Settings {
         let of_topics = of_topics.map(|setting| {
             let (value, source) = defaults.get(setting.name).map_or_else(
                 || (self.default_value(setting), FROM_BROKER),
-                |value| (self.within_limit(setting, value.clone()), FROM_CLUSTER),
+                |value| (Settings::within_limit(setting, value.clone()), FROM_CLUSTER),
             );
             DescribedConfig {
                 read_only: false,
@@ -95,8 +95,8 @@ impl Settings {
 
     /// A value as it is reported. Clients size their batches by `max.message.bytes`, so it promises no more than the server
     /// accepts.
-    fn within_limit(self, setting: &Setting, value: String) -> String {
-        let limit = RuleSet::of_cluster(self.cluster_version).limits().batch_bytes;
+    fn within_limit(setting: &Setting, value: String) -> String {
+        let limit = LARGE_BATCH_BYTES_MAX as u64;
         let exceeds = setting.name == MESSAGE_BYTES && value.parse().is_ok_and(|bytes: u64| bytes > limit);
         if exceeds { limit.to_string() } else { value }
     }

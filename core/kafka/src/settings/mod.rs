@@ -14,10 +14,9 @@ use std::collections::BTreeSet;
 
 use stream::{
     Cleanup, Contract, SPREAD, Timestamps,
-    batch::{BatchRules, RECORDS_BYTES_MAX, TimestampLimit, UNPACKED_BYTES_MAX},
+    batch::{BatchRules, TimestampLimit},
     limits::{HINTS_BYTES_MAX, STREAM_PARTITIONS_MAX},
 };
-use types::{ClusterVersion, Feature, versions};
 
 use crate::{
     Code, Failure,
@@ -39,13 +38,12 @@ pub struct Settings {
     replicas: u64,
     shards: u32,
     default_partitions: u32,
-    cluster_version: u32,
 }
 
 impl Settings {
     /// Settings for a keyspace with one shard on `replicas` nodes.
-    pub fn new(replicas: usize, default_partitions: u32, cluster_version: u32) -> Settings {
-        Settings { replicas: replicas as u64, shards: 1, default_partitions, cluster_version }
+    pub fn new(replicas: usize, default_partitions: u32) -> Settings {
+        Settings { replicas: replicas as u64, shards: 1, default_partitions }
     }
 
     /// The same settings for a keyspace with this number of shards.
@@ -106,7 +104,7 @@ impl Settings {
             }
             self.set(&mut contract, find(&config.name)?, config.value.as_deref())?;
         }
-        self.validated(contract)
+        validated(contract)
     }
 
     /// The contract after changes of single settings.
@@ -142,11 +140,11 @@ impl Settings {
             };
             self.set(&mut contract, setting, value.as_deref())?;
         }
-        self.validated(contract)
+        validated(contract)
     }
 
     /// The rules for a batch that arrives at this time of the wall clock.
-    pub fn batch_rules(self, contract: &Contract, wall_ms: i64) -> BatchRules {
+    pub fn batch_rules(contract: &Contract, wall_ms: i64) -> BatchRules {
         // The setting for one direction overrides the setting for both directions.
         let limit = |setting: &'static str, bound: fn(i64, i64) -> i64| {
             let mut set = [setting, TIMESTAMP_DIFFERENCE].into_iter().filter_map(|setting| {
@@ -159,11 +157,7 @@ impl Settings {
             needs_keys: contract.cleanup.contains(&Cleanup::Compact),
             earliest: limit(TIMESTAMP_BEFORE, i64::saturating_sub),
             latest: limit(TIMESTAMP_AFTER, i64::saturating_add),
-            records_bytes_max: if self.cluster_version.has(Feature::SecondStreamRules) {
-                RECORDS_BYTES_MAX
-            } else {
-                UNPACKED_BYTES_MAX
-            },
+            ..BatchRules::default()
         }
     }
 
@@ -218,17 +212,11 @@ impl Settings {
         }
         set(contract, &get(&defaults, self.replicas), self.replicas).expect("each default is valid");
     }
+}
 
-    fn validated(self, contract: Contract) -> Result<Contract, Failure> {
-        contract.validate().map_err(|refusal| Code::INVALID_CONFIG.because(refusal.to_string()))?;
-        if let Some(name) = contract.setting_of_second_rules() {
-            let (subject, needed) = (format!("this value of {name}"), Feature::SecondStreamRules.since());
-            versions::require(&subject, needed, self.cluster_version).map_err(|problem| {
-                Code::INVALID_CONFIG.because(format!("{}; {}", problem.message, problem.next_step))
-            })?;
-        }
-        Ok(contract)
-    }
+fn validated(contract: Contract) -> Result<Contract, Failure> {
+    contract.validate().map_err(|refusal| Code::INVALID_CONFIG.because(refusal.to_string()))?;
+    Ok(contract)
 }
 
 /// The settings of a topic that differ from their defaults, but have no effect.

@@ -9,7 +9,7 @@ use super::{
 use crate::{Api, Role};
 
 fn settings() -> Settings {
-    Settings::new(5, 4, Feature::SecondStreamRules.since())
+    Settings::new(5, 4)
 }
 
 fn changed(contract: Contract, name: &str, operation: i8, value: &str) -> Result<Contract, Failure> {
@@ -50,15 +50,13 @@ fn a_setting_reads_back_as_it_was_set_and_its_field_keeps_the_promise() {
 #[test]
 fn a_batch_size_above_the_limit_of_the_server_is_accepted_and_reported_as_that_limit() {
     let contract = changed(Contract::default(), MESSAGE_BYTES, SET, "10485760").unwrap();
-    for (cluster_version, limit) in [(10, "4194304"), (versions::NEWEST, "7405568")] {
-        let settings = Settings { cluster_version, ..settings() };
-        let shown = settings.describe(&contract).into_iter().find(|it| it.name == MESSAGE_BYTES).unwrap();
-        assert_eq!((&shown.value[..], &shown.synonyms[0].value[..]), (limit, limit));
-        assert_eq!(shown.documentation, Some(format!("In effect: {limit}.")));
-        let defaults = [(MESSAGE_BYTES.to_owned(), "10485760".to_owned())].into();
-        let broker = settings.describe_broker(false, 0, 0, &defaults);
-        assert_eq!(broker.iter().find(|it| it.name == "message.max.bytes").unwrap().value, limit);
-    }
+    let (settings, limit) = (settings(), "7405568");
+    let shown = settings.describe(&contract).into_iter().find(|it| it.name == MESSAGE_BYTES).unwrap();
+    assert_eq!((&shown.value[..], &shown.synonyms[0].value[..]), (limit, limit));
+    assert_eq!(shown.documentation, Some(format!("In effect: {limit}.")));
+    let defaults = [(MESSAGE_BYTES.to_owned(), "10485760".to_owned())].into();
+    let broker = settings.describe_broker(false, 0, 0, &defaults);
+    assert_eq!(broker.iter().find(|it| it.name == "message.max.bytes").unwrap().value, limit);
 }
 
 #[test]
@@ -136,27 +134,14 @@ fn a_refusal_names_the_setting() {
 }
 
 #[test]
-fn promises_that_an_earlier_release_would_break_wait_for_the_upgrade() {
-    let earlier = Settings::new(5, 4, Feature::SecondStreamRules.since() - 1);
-    let set = |name: &str, value: &str| {
-        earlier.replace(Contract::default(), &[Config { name: name.into(), value: Some(value.into()) }])
-    };
-    for name in ["min.compaction.lag.ms", "max.compaction.lag.ms", "max.message.bytes"] {
-        assert!(set(name, "5").unwrap_err().to_string().contains(&format!("{name} needs cluster version 7")));
-    }
-    assert!(set("min.compaction.lag.ms", "0").is_ok() && set("compression.type", "lz4").is_ok());
-    assert_eq!(earlier.batch_rules(&Contract::default(), 0).records_bytes_max, UNPACKED_BYTES_MAX);
-}
-
-#[test]
 fn a_limit_of_timestamps_for_one_direction_overrides_the_limit_for_both() {
     let both = changed(Contract::default(), TIMESTAMP_DIFFERENCE, SET, "100").unwrap();
     let contract = changed(both, TIMESTAMP_AFTER, SET, "5").unwrap();
-    let BatchRules { earliest, latest, .. } = settings().batch_rules(&contract, 1_000);
+    let BatchRules { earliest, latest, .. } = Settings::batch_rules(&contract, 1_000);
     assert_eq!(earliest, Some(TimestampLimit { setting: TIMESTAMP_DIFFERENCE, timestamp_ms: 900 }));
     assert_eq!(latest, Some(TimestampLimit { setting: TIMESTAMP_AFTER, timestamp_ms: 1_005 }));
     let stamped = Contract { timestamps: Timestamps::Append, ..contract };
-    assert_eq!(settings().batch_rules(&stamped, 1_000), BatchRules::default());
+    assert_eq!(Settings::batch_rules(&stamped, 1_000), BatchRules::default());
 }
 
 #[test]
@@ -222,18 +207,14 @@ fn the_manual_lists_exactly_the_requests_and_settings() {
             Effect::Hint(_) => "no effect",
             Effect::Refused(_) => "refused",
         };
-        format!(
-            "`{}` {} {treatment}",
-            setting.name,
-            Settings::new(3, 1, Feature::SecondStreamRules.since()).default_value(setting)
-        )
+        format!("`{}` {} {treatment}", setting.name, Settings::new(3, 1).default_value(setting))
     });
     assert_eq!(rows("Topic settings"), expected.collect::<Vec<_>>());
 }
 
 #[test]
 fn spread_is_fixed_at_creation_and_needs_several_shards() {
-    let (one, spread) = (Settings::new(3, 1, Feature::SpreadStreams.since()), |value: &str| Config {
+    let (one, spread) = (Settings::new(3, 1), |value: &str| Config {
         name: SPREAD.to_owned(),
         value: Some(value.to_owned()),
     });

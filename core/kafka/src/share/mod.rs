@@ -19,7 +19,6 @@ mod sessions;
 mod tests;
 
 use stream::{Delivery, Refusal, Stream};
-use types::{Feature, versions};
 
 pub use holder::{Holder, Settlement};
 pub use locks::{ACCEPT, LOCKS_MAX, Locks, REJECT, RELEASE, RENEW, in_entries};
@@ -27,12 +26,6 @@ pub use messages::*;
 pub use sessions::{CLOSES, OPENS, PartitionId, Session, SessionClock, Sessions};
 
 use crate::{Code, Failure};
-
-/// Refuses a request about share groups during an upgrade.
-pub fn check_version(cluster_version: u32) -> Result<(), Failure> {
-    versions::require("a share group", Feature::SharedGroups.since(), cluster_version)
-        .map_err(|problem| Code::UNSUPPORTED_VERSION.because(Failure::from(problem).to_string()))
-}
 
 /// Refuses a topic whose records must not be delivered twice.
 pub fn check_delivery(stream: &Stream) -> Result<(), Failure> {

@@ -24,7 +24,7 @@ use keyspace::{Item, Keys, Outcome, QueryAnswer, RedisOnly, TxnOutcome, is_notic
 use node::{Op, Reply, ReplyBody};
 use prost::Message;
 use tonic::{Request, Response, Status};
-use types::{ClusterVersion, Feature, Receipt, limits::REDIS_VALUE_BYTES_MAX};
+use types::{Receipt, limits::REDIS_VALUE_BYTES_MAX};
 
 use self::{long::KEPT_BYTES, reading::RangeReader, stream::Pieces};
 use super::{
@@ -163,9 +163,7 @@ impl Kv {
         mut range: Range,
         room: &mut MemoryReservation,
     ) -> Result<(pb::RangeResponse, ResponseExtras), ReadError> {
-        if self.api.cluster_version().has(Feature::DescendingLists) {
-            range.allow_backward_reads();
-        }
+        range.allow_backward_reads();
         let mut reading = RangeReader::begin(&self.api, call, range.clone()).await?;
         let in_key_order = range.is_in_key_order();
         let mut filling = ResponseBuilder::new(range);
@@ -304,7 +302,7 @@ impl Kv {
     ) -> Result<Response<pb::CompactionResponse>, Status> {
         let call = Call::of(&request)?;
         self.api.check_role(&call, Need::Admin(self.api.keyspace().into())).await?;
-        let compaction = change::compact(request.get_ref().revision, self.api.cluster_version());
+        let compaction = change::compact(request.get_ref().revision);
         let receipt = match compaction.map_err(refused)? {
             Compaction::To(command) => self.change(&call, call.command(command), 0).await?.1,
             Compaction::ToTheBeginning(txn) => self.change(&call, Op::from(txn), 0).await?.1,

@@ -9,7 +9,7 @@ use etcd::{
     kv::{outcome, range::Range},
     revision,
 };
-use keyspace::{Item, KeyRange, Keys, Query, QueryAnswer, Txn, count_limit, history::NotReadable};
+use keyspace::{COUNT_UNLIMITED, Item, KeyRange, Keys, Query, QueryAnswer, Txn, history::NotReadable};
 use tonic::Status;
 use types::{
     Receipt,
@@ -51,9 +51,7 @@ impl RangeReader {
             // revision, the first query only returns the newest.
             (Keys::One(key), _) => Query::Get { key },
             (Keys::Range(_), Some(_)) => Query::Txn(Txn::default()),
-            (Keys::Range(keys), None) if range.count_only() => {
-                Query::Count { range: keys, limit: count_limit(api.cluster_version()) }
-            }
+            (Keys::Range(keys), None) if range.count_only() => count_query(keys),
             (Keys::Range(keys), None) => Query::Range {
                 range: keys,
                 limit: page_limit(&range, 0),
@@ -99,7 +97,7 @@ impl RangeReader {
         self.revision = at;
         let query = match self.range.keys() {
             Keys::One(key) => Query::Get { key },
-            Keys::Range(range) if self.range.count_only() => self.count_query(range),
+            Keys::Range(range) if self.range.count_only() => count_query(range),
             Keys::Range(range) => self.page_query(range),
         };
         self.read_at_revision(query).await
@@ -175,7 +173,7 @@ impl RangeReader {
     /// Number of keys in the range: those that were read, and the rest.
     pub async fn count(&mut self) -> Result<u64, Status> {
         while let Some(rest) = self.rest.clone() {
-            self.read_at_revision(self.count_query(rest)).await?;
+            self.read_at_revision(count_query(rest)).await?;
         }
         Ok(self.read)
     }
@@ -187,10 +185,6 @@ impl RangeReader {
             keys_only: self.keys_only,
             descending: self.range.is_read_backwards(),
         }
-    }
-
-    fn count_query(&self, range: KeyRange) -> Query {
-        Query::Count { range, limit: count_limit(self.api.cluster_version()) }
     }
 
     async fn read_at_revision(&mut self, query: Query) -> Result<(), Status> {
@@ -215,4 +209,8 @@ impl RangeReader {
 fn page_limit(range: &Range, read: u64) -> u32 {
     let left = range.keys_max().map_or(u64::MAX, |most| (most as u64).saturating_sub(read));
     u32::try_from(left).unwrap_or(u32::MAX).clamp(1, RANGE_ITEMS_MAX)
+}
+
+fn count_query(range: KeyRange) -> Query {
+    Query::Count { range, limit: COUNT_UNLIMITED }
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use kafka::{
     Api, Failure,
     groups::{Client, Reply, Request},
-    share::{check_version, for_share_group},
+    share::for_share_group,
 };
 use stream::Refusal;
 
@@ -111,9 +111,6 @@ impl Coordinator {
             readable.precheck(topic).await?;
         }
         let is_share = matches!(request, Request::Share(_));
-        if is_share {
-            check_version(call.kafka_api().cluster_version())?;
-        }
         let term = self.term(call).await?;
         let slot = term.slot(&name)?;
         let topics = term.leader().topics().await;

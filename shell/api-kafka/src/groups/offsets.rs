@@ -17,7 +17,7 @@ use stream::{
     Answer, Change, ChangeResult, Commit, Delivery, GroupOffset, Partition, Query, Refusal, Transactional,
     limits::COMMITTED_PARTITIONS_MAX,
 };
-use types::{ClusterVersion, Feature, contract::Read};
+use types::contract::Read;
 
 use super::{Call, Close, LedTerm, term::TermOfCall};
 use crate::{keyspace::FIRST_SHARD, permissions::MANAGE};
@@ -114,10 +114,7 @@ async fn try_commit(term: LedTerm, call: &Call, request: &OffsetCommitRequest) -
     };
     // Kafka's tools reset offsets by a commit without a generation, which only an empty group accepts.
     let (committed, reset) = (partitions(&offsets), by.generation < 0);
-    let commit = match term.cluster_version().has(Feature::OffsetsAhead) {
-        true => Change::CommitAhead { group: group.clone(), offsets, reset },
-        false => Change::Commit { group: group.clone(), offsets, reset },
-    };
+    let commit = Change::CommitAhead { group: group.clone(), offsets, reset };
     let changes = [
         (committed, commit),
         (cleared.clone(), Change::DeleteOffsets { group: group.clone(), partitions: cleared }),
@@ -187,10 +184,7 @@ async fn try_stage(
         transactional: true,
     };
     let (staged, group) = (partitions(&offsets), request.group_id.clone());
-    let change = match term.cluster_version().has(Feature::OffsetsAhead) {
-        true => Change::StageAhead { by, group, offsets, joins },
-        false => Change::Stage { by, group, offsets, joins },
-    };
+    let change = Change::StageAhead { by, group, offsets, joins };
     let outcome = admitted(term, &known, &request.group_id, member, || term.submit(change)).await?;
     verdicts.record(staged, results(outcome.await?)?);
     Ok(verdicts)

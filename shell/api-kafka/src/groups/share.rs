@@ -18,7 +18,7 @@ use crate::{inspection::advance_clock, permissions::MANAGE};
 /// Checks the permission before anything that would tell more.
 async fn admitted(term: LedTerm, call: &Call, name: &str) -> Result<TermOfCall, Failure> {
     call.groups().check(name).await?;
-    check_version(call.kafka_api().cluster_version()).and(term)
+    term
 }
 
 async fn require_shared(term: &TermOfCall, name: &str) -> Result<(), Failure> {

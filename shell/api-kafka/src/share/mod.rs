@@ -12,7 +12,7 @@ use kafka::{
     share::{
         AcknowledgeResult, AcknowledgedPartition, AcquiredPartition, CLOSES, OPENS, PartitionId, Session,
         SessionClock, Sessions, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
-        ShareFetchResponse, TopicById, check_version,
+        ShareFetchResponse, TopicById,
     },
 };
 use stream::limits::NAME_BYTES_MAX;
@@ -136,7 +136,6 @@ async fn try_acknowledge(
 
 async fn admit(call: &Call, group: &str, member: &str) -> Result<(), Failure> {
     call.groups().precheck(group).await?;
-    check_version(call.kafka_api().cluster_version())?;
     if [group, member].iter().all(|name| (1..=NAME_BYTES_MAX).contains(&name.len())) {
         return Ok(());
     }

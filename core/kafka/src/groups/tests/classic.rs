@@ -103,17 +103,15 @@ fn a_static_member_restarts_without_a_rebalance_unless_its_topics_change() {
 }
 
 #[test]
-fn only_an_empty_group_accepts_resets_and_before_version_7_the_other_protocol() {
-    let mut broker = Broker { cluster_version: Feature::MixedGroups.since() - 1, ..Broker::new([1, 0, 0]) };
+fn only_an_empty_group_accepts_resets_and_both_protocols_continue_its_generations() {
+    let mut broker = Broker::new([1, 0, 0]);
     let id = broker.join(3, join("", Some("i"))).member_id;
     assert_eq!(broker.code(sync(&id, 1, vec![share_of(&id, &[(1, 0)].into())])), Code::NONE);
     let consumer = Request::Consumer(beat("m", 0, &Parts::new()));
-    assert_eq!(broker.code(consumer.clone()), Code::GROUP_ID_NOT_FOUND);
     assert_eq!(broker.group.check_commit(0, committer("", -1)), Err(Code::UNKNOWN_MEMBER_ID));
     assert_eq!(broker.code(leave("", Some("i"))), Code::NONE);
     assert_eq!(broker.group.check_commit(0, committer("", -1)), Ok(()));
     assert!(matches!(broker.ask(consumer), Reply::Consumer(own) if own.member_epoch == 3));
-    assert_eq!(broker.join(3, join("", None)).error_code, Code::INCONSISTENT_GROUP_PROTOCOL);
     assert_eq!(broker.code(leave("m", None)), Code::NONE);
     assert_eq!(broker.join(3, join("", None)).generation_id, 5);
 }

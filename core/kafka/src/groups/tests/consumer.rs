@@ -94,16 +94,6 @@ fn expressions_match_whole_names_and_follow_the_topics() {
 }
 
 #[test]
-fn an_expression_that_an_earlier_release_cannot_compile_waits_for_the_upgrade() {
-    let mut broker = Broker::new([1, 1, 1]);
-    broker.cluster_version = types::Feature::KafkaLimits.since() - 1;
-    assert_eq!(broker.beat(matching("x", r"\Qa\E")), Err(Code::INVALID_REGULAR_EXPRESSION));
-    assert!(broker.beat(matching("x", "b")).is_ok());
-    broker.cluster_version += 1;
-    assert_eq!(Vec::from_iter(broker.beat(matching("x", r"\Qa\E")).unwrap().1), all_parts([1, 0, 0]));
-}
-
-#[test]
 fn refused_heartbeats_change_nothing() {
     let mut broker = Broker::new([1, 0, 0]);
     let joining = || beat("x", 0, &NOTHING);
