@@ -11,7 +11,6 @@ use storage::Row;
 use types::contract::Values;
 
 const NOW_MS: u64 = 1_700_000_000_000;
-const MOMENT: leaderless::Moment = leaderless::Moment { now_ms: NOW_MS, is_new: true };
 /// Largest number of keys that commands read together.
 const KEYS_MAX: usize = 64;
 
@@ -36,7 +35,7 @@ fn run(keys: &mut BTreeMap<Bytes, Vec<u8>>, arguments: &[Bytes]) {
     let Some(command) = find(&arguments[0]).filter(|command| command.takes(arguments.len())) else { return };
     let Kind::Data(run) = command.kind else { return };
     for kind in Values::ALL {
-        if let Ok(leaderless::Plan::Change(changes, _)) = leaderless::plan(*kind, command, arguments, MOMENT)
+        if let Ok(leaderless::Plan::Change(changes, _)) = leaderless::plan(*kind, command, arguments, NOW_MS)
         {
             for change in changes.iter().filter(|change| change.validate().is_ok()) {
                 assert_eq!(decode_command(&encode_command(change)).as_ref(), Ok(change));

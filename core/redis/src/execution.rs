@@ -1,6 +1,6 @@
 //! Chooses the way in which commands on keys run.
 
-use types::{ClusterVersion, Contract, ErrorCode, Feature, Problem, contract::Replication};
+use types::{Contract, ErrorCode, Problem, contract::Replication};
 
 use crate::ParsedCommand;
 
@@ -9,7 +9,7 @@ use crate::ParsedCommand;
 pub enum Execution {
     /// As programs, on the rows of a Raft shard.
     Program,
-    /// As a conditional transaction: on Paxos, before the commands' cluster version, or to grant a lease.
+    /// As a conditional transaction: on Paxos, or to grant a lease.
     Conditional,
     /// As separate operations of a leaderless keyspace.
     Leaderless,
@@ -31,8 +31,6 @@ pub enum Grouping {
 pub struct KeyspaceSetup {
     /// The keyspace's contract.
     pub contract: Contract,
-    /// The cluster's version.
-    pub cluster_version: u32,
     /// Whether commands give keys a lease instead of a deadline. A program grants no lease.
     pub expires_by_leases: bool,
 }
@@ -40,23 +38,19 @@ pub struct KeyspaceSetup {
 impl KeyspaceSetup {
     /// Whether the keyspace runs programs, so that its keys may have deadlines and pages.
     pub fn has_programs(&self) -> bool {
-        self.contract.replication == Replication::Raft && self.cluster_version.has(Feature::RedisPrograms)
+        self.contract.replication == Replication::Raft
     }
 
     /// Whether a conditional transaction gives keys deadlines, rather than granted leases.
     pub fn commits_deadlines(&self) -> bool {
-        self.has_programs() && self.cluster_version.has(Feature::PutTtl) && !self.expires_by_leases
+        self.has_programs() && !self.expires_by_leases
     }
 
     /// The way of the leading commands, and their number: all of a transaction, and at least one of a pipeline.
     pub fn choose(&self, grouping: Grouping, commands: &[ParsedCommand]) -> (Execution, usize) {
-        let fits_program =
-            |one: &ParsedCommand| self.has_programs() && one.command.since <= self.cluster_version;
         let grants_leases = self.expires_by_leases && !commands.iter().any(ParsedCommand::has_large_value);
         let needs_lease = |one: &ParsedCommand| grants_leases && one.command.sets_expiry && one.decides();
-        let prefers_program = |part: &[ParsedCommand]| {
-            self.has_programs() && part.iter().all(|one| fits_program(one) && !needs_lease(one))
-        };
+        let prefers_program = |part: &[ParsedCommand]| self.has_programs() && !part.iter().any(needs_lease);
         if self.contract.replication == Replication::Leaderless {
             return (Execution::Leaderless, commands.len());
         }
@@ -65,13 +59,13 @@ impl KeyspaceSetup {
         }
         let stay_together = |one: &ParsedCommand, next: &ParsedCommand| {
             grouping == Grouping::Transaction
-                || [one, next].iter().all(|it| !it.needs_program())
-                || [one, next].iter().all(|it| it.needs_program() && fits_program(it))
+                || !one.needs_program() && !next.needs_program()
+                || self.has_programs() && one.needs_program() && next.needs_program()
         };
         let part = commands.chunk_by(stay_together).next().unwrap_or(commands);
         let execution = if !prefers_program(part) && !part.iter().any(ParsedCommand::needs_program) {
             Execution::Conditional
-        } else if part.iter().all(fits_program) {
+        } else if self.has_programs() {
             Execution::Program
         } else {
             Execution::Unsupported
@@ -80,12 +74,12 @@ impl KeyspaceSetup {
     }
 }
 
-/// The reason to run refused commands in another way. Between nodes it is an error code, as in release 0.3.0.
+/// The reason to run refused commands in another way. Between nodes it is an error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
     /// The commands exceed a limit. A conditional transaction has other limits than a program.
     BeyondLimit,
-    /// Only a program can read a key: it has pages, or the sender has not learned of programs yet.
+    /// Only a program can read a key: it has pages, or the sender takes its keyspace for one without programs.
     NeedsProgram,
     /// The program would delete all keys, and must come again with [`crate::Database::may_flush`].
     Flushes,

@@ -47,20 +47,11 @@ pub enum Answers {
     Existed,
 }
 
-/// Time and cluster version when a command runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment {
-    /// Wall-clock time in milliseconds since the Unix epoch.
-    pub now_ms: u64,
-    /// Whether the cluster's version is at least 2. Some operations need it.
-    pub is_new: bool,
-}
-
-/// Decides how a command runs in a keyspace with this kind of values.
+/// Decides how a command runs in a keyspace with this kind of values. `now_ms` is the wall clock's time.
 ///
 /// # Errors
 /// If the command cannot be expressed as changes that merge, or its arguments are invalid.
-pub fn plan(kind: Kind, command: &Command, arguments: &[Bytes], moment: Moment) -> Result<Plan, Failure> {
+pub fn plan(kind: Kind, command: &Command, arguments: &[Bytes], now_ms: u64) -> Result<Plan, Failure> {
     if command.needs_program {
         return Err(Failure::new(format!(
             "ERR quorate: {} is not supported here: lists, streams, SORT, geo, scripts and blocking commands need a \
@@ -74,7 +65,7 @@ pub fn plan(kind: Kind, command: &Command, arguments: &[Bytes], moment: Moment) 
     if let Some(given) = NewExpiry::by(command.name, arguments)
         && (given.value.is_none() || kind == Kind::Register)
     {
-        return given.plan(command, &arguments[1], moment);
+        return given.plan(command, &arguments[1], now_ms);
     }
     let key = || arguments[1].to_vec();
     let operate = |operations, answers| {
@@ -109,11 +100,7 @@ pub fn plan(kind: Kind, command: &Command, arguments: &[Bytes], moment: Moment) 
             let fields = pairs(&arguments[2..], command.name)?;
             let put = |(field, value): (&Bytes, &Bytes)| {
                 let (field, value) = (field.to_vec(), value.to_vec());
-                if moment.is_new {
-                    Operation::SetField { field, value }
-                } else {
-                    Operation::Put { field, value }
-                }
+                Operation::SetField { field, value }
             };
             let answers = if command.name == "hset" { Answers::Count } else { Answers::Done };
             operate(fields.map(put).collect(), answers)
@@ -124,12 +111,7 @@ pub fn plan(kind: Kind, command: &Command, arguments: &[Bytes], moment: Moment) 
         }
         (Kind::Map, "hincrby") => {
             let (field, by) = (arguments[2].to_vec(), whole(&arguments[3])?);
-            let operation = if moment.is_new {
-                Operation::AddToField { field, by }
-            } else {
-                Operation::Within { field, operation: Box::new(Operation::Add { by }) }
-            };
-            operate(vec![operation], Answers::Number)
+            operate(vec![Operation::AddToField { field, by }], Answers::Number)
         }
         (Kind::SortedSet, "zadd") => {
             scored(&arguments[2..]).and_then(|(scores, answers)| operate(scores, answers))
@@ -165,8 +147,8 @@ impl NewExpiry<'_> {
         Some(NewExpiry { unit, time, value })
     }
 
-    fn plan(self, command: &Command, key: &Bytes, moment: Moment) -> Result<Plan, Failure> {
-        let now = View::new(moment.now_ms, 0);
+    fn plan(self, command: &Command, key: &Bytes, now_ms: u64) -> Result<Plan, Failure> {
+        let now = View::new(now_ms, 0);
         let (expiry, answers) = match self.value {
             Some(_) => (self.unit.expiry(&now, self.time, command.name)?, Answers::Done),
             None => (lives_for(self.unit.left_ms(&now, self.time, command.name)?), Answers::Existed),
@@ -183,9 +165,9 @@ impl NewExpiry<'_> {
             .value
             .map(|value| Operation::Assign { value: Content::String(value.clone()).into_value().to_vec() });
         // Absolute times are stored as given, and so are times beyond the longest lease.
-        let is_at = moment.is_new && (self.unit.is_absolute() || ttl_ms > LEASE_TTL_MS_MAX);
+        let is_at = self.unit.is_absolute() || ttl_ms > LEASE_TTL_MS_MAX;
         let expire = if is_at {
-            Operation::ExpireAt { at_ms: moment.now_ms.saturating_add(ttl_ms) }
+            Operation::ExpireAt { at_ms: now_ms.saturating_add(ttl_ms) }
         } else {
             Operation::Expire { ttl_ms }
         };
@@ -412,7 +394,7 @@ mod tests {
             let kind = self.value.kind();
             let crate::Kind::Data(run) = command.kind else { panic!("{line} names a key") };
             let mut view = crate::KeySnapshot::new(NOW_MS, 0);
-            match plan(kind, command, &arguments, Moment { now_ms: NOW_MS, is_new: true })? {
+            match plan(kind, command, &arguments, NOW_MS)? {
                 Plan::Time => {
                     let ends_ms = self.value.expires().map(|(at_ms, _)| at_ms);
                     view.note_time(arguments[1].clone(), (!self.value.is_empty()).then_some(ends_ms));

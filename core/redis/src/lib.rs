@@ -57,7 +57,7 @@ pub use program::{
     ProgramResult, Publication, Script, ScriptCall, ScriptCommands, ScriptContext, ScriptRights, Scripts,
     Stopped, TimeSource, UsageDetail, Wait, run,
 };
-pub use reading::{KEYS_MAX, KeyRead, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, reading, rows, unchanged};
+pub use reading::{KEYS_MAX, KeyRead, reading, rows, unchanged};
 pub use refused::{unknown_command, why_refused};
 pub use reply::{Protocol, Reply};
 pub use reply_reader::{MalformedReply, ReplyReader};

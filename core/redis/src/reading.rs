@@ -5,19 +5,12 @@ use keyspace::{
     Compare, KeyRange, Keys, Outcome, Query, QueryAnswer, Relation, Target, Txn, TxnOp, TxnOutcome, TxnResult,
 };
 use storage::Row;
-use types::{
-    ErrorCode, Problem,
-    limits::{TXN_KEYS_MAX, TXN_OPS_MAX},
-};
+use types::{ErrorCode, Problem, limits::TXN_KEYS_MAX};
 
 use super::failure::refused;
 
 /// Most keys that commands read, or read and change, together.
 pub const KEYS_MAX: usize = TXN_KEYS_MAX as usize;
-/// Most keys that are read before cluster version 2, which allows fewer parts in a transaction.
-pub const OLD_READ_KEYS_MAX: usize = 500;
-/// Most keys that are read and changed before cluster version 2, since each is a condition of the transaction.
-pub const OLD_CHANGED_KEYS_MAX: usize = TXN_OPS_MAX;
 
 /// A key that commands read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +34,7 @@ pub fn reading(keys: &[KeyRead]) -> Query {
                 let end = Some([&key[..], &[0]].concat());
                 TxnOp::range(KeyRange { start: key, end }, 1, true)
             };
-            Query::Txn(Txn { then: packed(keys.iter().map(get).collect()), ..Txn::default() })
+            Query::Txn(Txn { then: keys.iter().map(get).collect(), ..Txn::default() })
         }
     }
 }
@@ -87,16 +80,6 @@ fn not_rows() -> Problem {
     )
 }
 
-/// Packs operations for releases before cluster version 2: they are nested in others if they exceed the length of
-/// one list.
-pub(super) fn packed(ops: Vec<TxnOp>) -> Vec<TxnOp> {
-    if !(TXN_OPS_MAX + 1..=OLD_READ_KEYS_MAX).contains(&ops.len()) {
-        return ops;
-    }
-    let part = |part: &[TxnOp]| TxnOp::Txn(Txn { then: part.to_vec(), ..Txn::default() });
-    ops.chunks(TXN_OPS_MAX).map(part).collect()
-}
-
 fn unpack(results: Vec<TxnResult>, rows: &mut Vec<Option<Row>>) -> bool {
     results.into_iter().all(|result| match result {
         TxnResult::Get { row } => {
@@ -107,7 +90,6 @@ fn unpack(results: Vec<TxnResult>, rows: &mut Vec<Option<Row>>) -> bool {
             rows.push(items.into_iter().next().map(|item| item.row));
             true
         }
-        TxnResult::Txn { results, .. } => unpack(results, rows),
         _ => false,
     })
 }
@@ -118,14 +100,11 @@ mod tests {
 
     #[test]
     fn as_many_keys_as_stated_are_one_valid_question() {
-        for count in [2, OLD_CHANGED_KEYS_MAX, OLD_CHANGED_KEYS_MAX + 1, OLD_READ_KEYS_MAX, KEYS_MAX] {
+        for count in [2, KEYS_MAX] {
             let wanted =
                 |key: usize| KeyRead { key: Bytes::from(key.to_string()), value: key.is_multiple_of(2) };
             let keys: Vec<KeyRead> = (0..count).map(wanted).collect();
-            let query = reading(&keys);
-            query.validate().expect("within the limits");
-            let Query::Txn(txn) = query else { panic!("many keys are read by a transaction") };
-            assert!(count > OLD_READ_KEYS_MAX || txn.validate().is_ok(), "releases before take {count} keys");
+            reading(&keys).validate().expect("within the limits");
         }
     }
 
@@ -136,8 +115,7 @@ mod tests {
                 Row { create_revision: 1, mod_revision: revision, version: 1, lease: None, value: vec![] };
             TxnResult::Get { row: Some(row) }
         };
-        let nested = TxnResult::Txn { succeeded: true, results: vec![row(2), TxnResult::Get { row: None }] };
-        let results = vec![row(1), nested, row(3)];
+        let results = vec![row(1), row(2), TxnResult::Get { row: None }, row(3)];
         let answer = QueryAnswer::Txn(TxnOutcome::Done { revision: 3, succeeded: true, results });
         let revisions = rows(answer).unwrap().into_iter().map(|row| row.map_or(0, |row| row.mod_revision));
         assert_eq!(revisions.collect::<Vec<_>>(), [1, 2, 0, 3]);

@@ -98,7 +98,7 @@ async fn settings_of(
         BROKER => Ok(settings.describe_broker(
             config.auto_create_topics,
             config.initial_rebalance_delay_ms,
-            kafka_api.transaction_ms_max(),
+            kafka_api.config().transaction_max_timeout_ms,
             admin.defaults()?,
         )),
         GROUP => {

@@ -13,7 +13,7 @@ use gateway::{Caller, ClusterPort, Gateway, LogLimit, NodeHandle, RedisDiscovery
 use node::{Op, Options, Reply, Request};
 use redis::{Failure, all_keys};
 use tokio::{sync::Semaphore, time::Instant};
-use types::{ClusterVersion, ErrorCode, Feature, Problem, SessionToken};
+use types::{ErrorCode, Problem, SessionToken};
 
 use super::{
     changes::{Feeds, Tracker},
@@ -358,11 +358,6 @@ impl RedisApi {
                 "a client of the Redis API sent HTTP and was disconnected: a web page may be trying to send commands"
             );
         }
-    }
-
-    /// Whether the cluster's version is at least 2, so that all nodes support the formats of that version.
-    pub(super) fn is_new(&self) -> bool {
-        self.gateway().view().is_ok_and(|node| node.cluster_version().has(Feature::LargeCommands))
     }
 
     /// Whether the configuration allows degraded replies.

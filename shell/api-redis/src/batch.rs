@@ -6,7 +6,7 @@ use bytes::Bytes;
 use redis::{Failure, ParsedCommand, Reply};
 use types::{ErrorCode, Problem, Receipt, SessionToken};
 
-/// Limits of the commands that run together. They are within those of a transaction at every cluster version.
+/// Limits of the commands that run together. They are within those of a transaction.
 pub(super) const TOGETHER: BatchLimits = BatchLimits { commands: 64, keys: 96, bytes: 512 * 1024 };
 
 /// Collected commands.

@@ -7,7 +7,7 @@ use access::{Action, Kind as NameKind, Need};
 use gateway::{Gateway, KEYSPACE_DEFAULT, Scope};
 use node::CatalogOp;
 use redis::{Command, Database, Failure, KeySnapshot, Kind, ParsedCommand, Reply, ServerCommand};
-use types::{Applied, Contract, ErrorCode, Feature, Problem, contract::Read, versions};
+use types::{Applied, Contract, ErrorCode, Problem, contract::Read};
 
 use super::{
     RedisApi,
@@ -179,12 +179,6 @@ impl RedisApi {
     async fn create_keyspace(&self, keyspace: &str) -> Result<(), Problem> {
         let node =
             self.node()?.under(vec![Need::AnyOf(Action::Write, keyspace.to_owned().into(), NameKind::Keys)]);
-        self.await_version(KEYSPACE_DEFAULT, Feature::RedisDatabases.since()).await;
-        versions::require(
-            "a database other than 0",
-            Feature::RedisDatabases.since(),
-            node.cluster_version(),
-        )?;
         // The connections of a pool begin together, and the catalog accepts few creations at once.
         let _turn = self.creation().lock().await;
         if node.contract(keyspace).is_some() {

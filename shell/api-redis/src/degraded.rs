@@ -104,7 +104,7 @@ impl RedisApi {
         session: &SessionToken,
     ) -> Result<Option<CommandResults>, Problem> {
         let keys: BTreeSet<_> = parsed.possible_keys().cloned().collect();
-        self.check_count(keys.len(), false)?;
+        RedisApi::check_count(keys.len())?;
         let (deadline, mut session) = (Instant::now() + TIME_LIMIT, session.clone());
         let (mut view, mut bytes, mut weakest) =
             (KeySnapshot::new(self.now_ms(), fastrand::u64(..)), 0, None::<Receipt>);

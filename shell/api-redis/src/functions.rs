@@ -9,7 +9,7 @@ use bytes::Bytes;
 use gateway::functions::{LibraryEdit, libraries_among};
 use redis::{Answer, Failure, Libraries, Library, OnConflict, ParsedCommand, Reply, Script, glob};
 use tokio::{sync::Mutex, time::Instant};
-use types::{Feature, Problem};
+use types::Problem;
 
 use super::{RedisApi, scripts::TURNED_OFF};
 
@@ -93,7 +93,7 @@ impl RedisApi {
     }
 
     /// `FUNCTION subcommand ...`
-    pub(super) async fn function(&self, keyspace: &str, arguments: &[Bytes]) -> Answer {
+    pub(super) async fn function(&self, arguments: &[Bytes]) -> Answer {
         // A cluster client sends each change to all masters, and all but one find it done.
         let is_repeated = self.masters().is_some();
         let append = if is_repeated { OnConflict::RefuseOther } else { OnConflict::Refuse };
@@ -105,7 +105,7 @@ impl RedisApi {
                         String::from_utf8_lossy(unknown)
                     )));
                 }
-                let new = self.load_libraries(keyspace, vec![text.clone()]).await?;
+                let new = self.load_libraries(vec![text.clone()]).await?;
                 let on_conflict = if options.is_empty() { append } else { OnConflict::Replace };
                 self.edit_libraries("load functions", &|all| all.with(&new, on_conflict)).await?;
                 Ok(Reply::text(&new[0].name))
@@ -121,7 +121,7 @@ impl RedisApi {
                         ));
                     }
                 };
-                let new = self.load_libraries(keyspace, Libraries::texts_in(payload)?).await?;
+                let new = self.load_libraries(Libraries::texts_in(payload)?).await?;
                 let kept = |all| if flushes { Libraries::default() } else { all };
                 self.edit_libraries("restore functions", &|all| kept(all).with(&new, on_conflict)).await
             }
@@ -168,11 +168,10 @@ impl RedisApi {
         change.await.map_err(|problem| Failure::from(&problem))?.map(|()| Reply::OK)
     }
 
-    async fn load_libraries(&self, keyspace: &str, texts: Vec<Bytes>) -> Result<Vec<Library>, Failure> {
+    async fn load_libraries(&self, texts: Vec<Bytes>) -> Result<Vec<Library>, Failure> {
         if !self.allows_scripts() {
             return Err(TURNED_OFF);
         }
-        self.require(keyspace, "a function", Feature::FourthRedisCommands).await?;
         // Each step checks the limit, since a short text can register long descriptions.
         let mut loaded = Libraries::default();
         for text in texts {

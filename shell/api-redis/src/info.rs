@@ -61,7 +61,7 @@ const BULK_BYTES: &str = "proto-max-bulk-len";
 
 /// `CONFIG GET pattern ...` and `CONFIG SET name value ...`, for the settings that clients use. The server's
 /// configuration is fixed, so any setting except [`EVENTS`] can only be set to its current value.
-pub(super) async fn config(api: &RedisApi, keyspace: &str, arguments: &[Bytes]) -> Answer {
+pub(super) async fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
     let databases = api.databases().keys().last().map_or(1, |last| last + 1).to_string();
     let soft_s = SOFT_TIME_MAX.as_secs();
     let buffers = format!("normal 0 0 0 slave 0 0 0 pubsub {HARD_BYTES_MAX} {SOFT_BYTES_MAX} {soft_s}");
@@ -94,7 +94,7 @@ pub(super) async fn config(api: &RedisApi, keyspace: &str, arguments: &[Bytes]) 
             let events =
                 given.as_chunks::<2>().0.iter().rfind(|pair| pair[0].eq_ignore_ascii_case(EVENTS.as_bytes()));
             if let Some(pair) = events {
-                api.set_event_classes(keyspace, EventClasses::parse(&pair[1])?).await?;
+                api.set_event_classes(EventClasses::parse(&pair[1])?).await?;
             }
             return Ok(Reply::OK);
         }

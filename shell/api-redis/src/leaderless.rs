@@ -9,7 +9,7 @@ use keyspace::{Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody};
 use redis::{
     Answer, Failure, KeySnapshot, ParsedCommand, Reply, can_exist,
-    leaderless::{Answers, Moment, Plan, answer, content, part, plan, shown_content},
+    leaderless::{Answers, Plan, answer, content, part, plan, shown_content},
 };
 use tokio::time::Instant;
 use types::{
@@ -52,12 +52,12 @@ impl RedisApi {
         let mut done = CommandResults::default();
         let mut together = CommandGroup::default();
         for one in commands {
-            let moment = Moment { now_ms: self.now_ms(), is_new: self.is_new() };
-            let planned = plan(contract.values, one.command, &one.arguments, moment);
+            let now_ms = self.now_ms();
+            let planned = plan(contract.values, one.command, &one.arguments, now_ms);
             let (parts, answers): (Vec<Op>, _) = match planned {
                 Ok(Plan::Read | Plan::Time) => (reads(contract, one).collect(), None),
                 Ok(Plan::Change(mut changes, answers)) => {
-                    drop_misses(one, &mut changes, moment.now_ms);
+                    drop_misses(one, &mut changes, now_ms);
                     (changes.into_iter().map(Op::Command).collect(), Some(answers))
                 }
                 Err(failure) => {

@@ -4,10 +4,7 @@ use bytes::Bytes;
 use gateway::{Scope, unexpected};
 use keyspace::{QueryAnswer, TxnOutcome, TxnRefusal};
 use node::Options;
-use redis::{
-    KEYS_MAX, KeyRead, KeySnapshot, OLD_CHANGED_KEYS_MAX, OLD_READ_KEYS_MAX, ParsedCommand, Reply, reading,
-    rows as read_rows,
-};
+use redis::{KEYS_MAX, KeyRead, KeySnapshot, ParsedCommand, Reply, reading, rows as read_rows};
 use storage::Row;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt};
@@ -50,20 +47,12 @@ impl RedisApi {
         }
     }
 
-    pub(super) fn check_count(&self, keys: usize, writes: bool) -> Result<(), Problem> {
-        let is_new = self.is_new();
-        let (most, next_step) = match (is_new, writes) {
-            (true, _) => (KEYS_MAX, "split the keys over several commands"),
-            (false, writes) => (
-                if writes { OLD_CHANGED_KEYS_MAX } else { OLD_READ_KEYS_MAX },
-                "use fewer keys, or finalize the upgrade of the cluster first: quorate upgrade finalize",
-            ),
-        };
-        if keys <= most {
+    pub(super) fn check_count(keys: usize) -> Result<(), Problem> {
+        if keys <= KEYS_MAX {
             return Ok(());
         }
-        let message = format!("the command names {keys} keys, and the limit is {most}");
-        Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step))
+        let message = format!("the command names {keys} keys, and the limit is {KEYS_MAX}");
+        Err(Problem::not_applied(ErrorCode::InvalidArgument, message, "split the keys over several commands"))
     }
 
     /// Reads keys with one query, or with several if one response is too small.

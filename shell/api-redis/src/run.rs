@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use redis::{Database, Execution, Failure, Fallback, Grouping, KeyspaceSetup, ParsedCommand, Protocol};
+use redis::{Database, Execution, Fallback, Grouping, KeyspaceSetup, ParsedCommand, Protocol};
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, Feature, Problem, versions};
+use types::{Contract, ErrorCode, Problem};
 
 use super::{
     RedisApi,
@@ -19,8 +19,6 @@ use super::{
 
 /// Longest wait for a catalog that this node is known to lack.
 pub(super) const CATALOG_WAIT: Duration = Duration::from_secs(5);
-/// Wait before a command is rejected for the cluster's version, which another node may just have raised.
-const FINALIZATION_WAIT: Duration = Duration::from_millis(200);
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 impl RedisApi {
@@ -53,15 +51,16 @@ impl RedisApi {
         commands: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
-        let setup = self.setup(session.keyspace);
-        if setup.choose(Grouping::Pipeline, commands) == (Execution::Program, commands.len()) {
+        if let Some(setup) = self.known_setup(session.keyspace)
+            && setup.choose(Grouping::Pipeline, commands) == (Execution::Program, commands.len())
+        {
             return self.run_pipeline(session, protocol, setup.contract.sharding(), commands, turns).await;
         }
         // Boxed, so that the future of a connection stays small.
         Box::pin(self.run_in_parts(session, protocol, commands, turns)).await
     }
 
-    /// Chooses the way for each part of a pipeline, and changes to programs as soon as they become possible.
+    /// Chooses the way for each part of a pipeline.
     async fn run_in_parts(
         &self,
         KeyspaceSession { keyspace, token: session }: KeyspaceSession<'_>,
@@ -69,9 +68,7 @@ impl RedisApi {
         commands: &[ParsedCommand],
         turns: Turns,
     ) -> CommandResults {
-        if self.leaderless_contract(keyspace).is_none() {
-            self.await_version(keyspace, needed_version(commands)).await;
-        }
+        self.await_catalog(keyspace).await;
         let mut done = CommandResults::default();
         while let rest @ [_, ..] = &commands[done.replies.len()..] {
             let (session, setup) =
@@ -110,7 +107,7 @@ impl RedisApi {
         if watched.is_empty() && commands.iter().all(ParsedCommand::is_local) {
             return Ok(Some(self.publish_queued(commands, self.run_locally(commands)?)));
         }
-        self.await_version(session.keyspace, needed_version(commands)).await;
+        self.await_catalog(session.keyspace).await;
         if self.setup(session.keyspace).choose(Grouping::Transaction, commands).0 == Execution::Conditional {
             let KeyspaceSession { keyspace, token: session } = session;
             match Box::pin(self.run_together(keyspace, commands, watched, session, Turns::Wanted, TRIES_MAX))
@@ -128,8 +125,8 @@ impl RedisApi {
         }
     }
 
-    /// Runs commands that exceed a limit of programs as an optimistic transaction, outside the event loop. Release 0.2.0
-    /// had no such limits. Returns the refusal if the commands or their keys need a program.
+    /// Runs commands that exceed a limit of programs as an optimistic transaction, outside the event loop. Returns the
+    /// refusal if the commands or their keys need a program.
     pub(super) async fn run_refused(
         &self,
         KeyspaceSession { keyspace, token: session }: KeyspaceSession<'_>,
@@ -190,53 +187,34 @@ impl RedisApi {
 
     /// A keyspace as this node knows it. The node awaits or rejects an unknown keyspace.
     pub(super) fn setup(&self, keyspace: &str) -> KeyspaceSetup {
-        let view = self.gateway().view().ok();
-        KeyspaceSetup {
-            cluster_version: view.map_or(versions::FIRST, |view| view.cluster_version()),
-            contract: view.and_then(|view| view.contract(keyspace)).unwrap_or_default(),
-            expires_by_leases: self.expires_by_leases(),
-        }
+        self.known_setup(keyspace).unwrap_or_else(|| self.setup_of(Contract::default()))
     }
 
-    /// Waits briefly if this node may not know the cluster's version yet, as in a cluster that has just started.
-    pub(super) async fn await_version(&self, keyspace: &str, needed: u32) {
+    fn known_setup(&self, keyspace: &str) -> Option<KeyspaceSetup> {
+        Some(self.setup_of(self.gateway().view().ok()?.contract(keyspace)?))
+    }
+
+    fn setup_of(&self, contract: Contract) -> KeyspaceSetup {
+        KeyspaceSetup { contract, expires_by_leases: self.expires_by_leases() }
+    }
+
+    /// Waits briefly if this node knows no keyspace yet, as in a cluster that has just started.
+    async fn await_catalog(&self, keyspace: &str) {
         let Ok(view) = self.gateway().view() else { return };
-        wait_until(CATALOG_WAIT, || {
-            view.cluster_version() > versions::FIRST || view.contract(keyspace).is_some()
-        })
-        .await;
-        wait_until(FINALIZATION_WAIT, || view.cluster_version() >= needed).await;
+        wait_until(CATALOG_WAIT, || view.contract(keyspace).is_some() || !view.contracts().is_empty()).await;
     }
 
-    /// Refuses `subject` unless the cluster's version has the feature.
-    pub(super) async fn require(
-        &self,
-        keyspace: &str,
-        subject: &str,
-        feature: Feature,
-    ) -> Result<(), Failure> {
-        self.await_version(keyspace, feature.since()).await;
-        versions::require(subject, feature.since(), self.setup(keyspace).cluster_version)
-            .map_err(|problem| Failure::from(&problem))
-    }
-
-    /// Waits for the version of programs, after a replica has shown that other nodes use them.
+    /// Waits for a contract with programs, after a replica has shown that the keyspace has them.
     async fn catch_up(&self, keyspace: &str) -> Result<(), Problem> {
         if wait_until(CATALOG_WAIT, || self.setup(keyspace).has_programs()).await {
             return Ok(());
         }
         Err(Problem::not_applied(
             ErrorCode::Unavailable,
-            "the cluster's upgrade was finalized, and this node has not applied that change yet",
+            "the keyspace was created again with Raft, and this node has not applied that change yet",
             "retry, or use another node",
         ))
     }
-}
-
-/// The cluster version below which some of the commands cannot run in any way.
-fn needed_version(commands: &[ParsedCommand]) -> u32 {
-    let newest = commands.iter().filter(|one| one.needs_program()).map(|one| one.command.since).max();
-    newest.map_or(versions::FIRST, |since| since.max(Feature::RedisPrograms.since()))
 }
 
 /// Returns whether the condition became true in time.

@@ -18,7 +18,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout},
 };
-use types::{Feature, SessionToken};
+use types::SessionToken;
 
 use super::{RedisApi, api::TIME_LIMIT};
 
@@ -229,7 +229,6 @@ impl RedisApi {
     }
 
     async fn ask_meta(&self, keyspace: &str, op: ScriptOp) -> Result<Option<Bytes>, Failure> {
-        self.await_version(keyspace, Feature::RedisPrograms.since()).await;
         let reply =
             self.ask(keyspace, Op::Script(op), &SessionToken::default(), Instant::now() + TIME_LIMIT).await;
         match reply.map_err(|problem| Failure::from(&problem))?.body {

@@ -12,7 +12,7 @@ use access::Need;
 use bytes::Bytes;
 use redis::{Answer, Command, Failure, ParsedCommand, Protocol, Reply, ServerCommand, describe};
 use tokio::task::coop::consume_budget;
-use types::{Feature, Problem, Receipt, SessionToken};
+use types::{Problem, Receipt, SessionToken};
 
 use super::{
     RedisApi,
@@ -217,9 +217,6 @@ impl Session {
         drop(needs);
         permitted.map_err(|problem| Failure::from(&problem))?;
         let session = self.in_keyspace();
-        if let ServerCommand::SPublish | ServerCommand::SSubscribe = server_command {
-            self.api.require(session.keyspace, "a sharded channel", Feature::RedisCluster).await?;
-        }
         if uses_database(command) {
             let parsed = [ParsedCommand::new(command, arguments.to_vec())];
             let opened = self.api.open_database(session.keyspace, &parsed).await;
@@ -291,7 +288,7 @@ impl Session {
             ServerCommand::Cluster => Box::pin(self.api.cluster(session.keyspace, arguments)).await,
             ServerCommand::ClusterMode => Ok(Reply::OK),
             ServerCommand::Command => describe(arguments),
-            ServerCommand::Config => Box::pin(info::config(&self.api, session.keyspace, arguments)).await,
+            ServerCommand::Config => Box::pin(info::config(&self.api, arguments)).await,
             ServerCommand::DbSize => Ok(Reply::Int(self.api.count(session).await? as i64)),
             ServerCommand::Discard => self.transaction.discard(),
             ServerCommand::Exec => self.exec().await,
@@ -303,7 +300,7 @@ impl Session {
             ServerCommand::FlushAll | ServerCommand::FlushDb => {
                 self.api.flush(&[session.keyspace], session.token).await
             }
-            ServerCommand::Function => Box::pin(self.api.function(session.keyspace, arguments)).await,
+            ServerCommand::Function => Box::pin(self.api.function(arguments)).await,
             ServerCommand::Hello => self.hello(&arguments[1..]).await,
             ServerCommand::Info => self.api.info(session, arguments).await,
             ServerCommand::Keys => self.api.keys(session, &self.entry, &arguments[1]).await,

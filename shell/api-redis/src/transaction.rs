@@ -7,7 +7,7 @@ use bytes::Bytes;
 use node::Options;
 use redis::{AbsentKeys, Answer, Failure, KEYS_MAX, KeyRead, ParsedCommand, Protocol, Reply, can_exist};
 use tokio::time::Instant;
-use types::{Feature, Problem, SessionToken, limits::PROGRAM_BYTES_MAX};
+use types::{Problem, SessionToken, limits::PROGRAM_BYTES_MAX};
 
 use super::{
     RedisApi,
@@ -209,9 +209,6 @@ let fits = queue.batch.has_room(&parsed, &limits);
             return Err(Failure::known(WITHOUT_LEADER));
         }
         check_queued(api, keyspace, commands).await.map_err(|problem| Failure::from(&problem))?;
-        if commands.iter().any(|parsed| parsed.command.name == "spublish") {
-            api.require(keyspace, "SPUBLISH in a transaction", Feature::RedisEvents).await?;
-        }
         if commands.iter().any(ParsedCommand::is_publish) {
             api.gateway().check_memory().map_err(|problem| Failure::from(&problem))?;
         }

@@ -9,16 +9,16 @@ use access::{Action, Kind, Need};
 use bytes::Bytes;
 use gateway::{Scope, unexpected};
 use keyspace::{
-    Item, KeyRange, Keys, LeaseAnswer, LeaseQuery, Query, QueryAnswer, Txn, TxnOp, count_limit, prefix_range,
+    COUNT_UNLIMITED, Item, KeyRange, Keys, LeaseAnswer, LeaseQuery, Query, QueryAnswer, Txn, TxnOp,
+    prefix_range,
 };
 use node::{Op, Options, ReplyBody};
 use redis::{
-    Answer, Content, Failure, OLD_CHANGED_KEYS_MAX, ParsedCommand, Program, Protocol, Reply, all_keys, find,
-    glob, is_head,
+    Answer, Content, Failure, ParsedCommand, Program, Protocol, Reply, all_keys, find, glob, is_head,
 };
 use tokio::time::Instant;
 use types::{
-    ErrorCode, Feature, GroupId, Problem, SessionToken,
+    ErrorCode, GroupId, Problem, SessionToken,
     contract::{Read, Replication},
     limits::{COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX},
 };
@@ -285,9 +285,6 @@ impl RedisApi {
         session: KeyspaceSession<'_>,
         shards: &[Option<u32>],
     ) -> Result<Vec<u64>, Failure> {
-        if self.setup(session.keyspace).contract.shards > 1 {
-            self.require(session.keyspace, "a count in several shards", Feature::Slots).await?;
-        }
         let mut counts = Vec::new();
         for shard in shards {
             counts.push(self.count_shard(session, *shard).await?);
@@ -297,9 +294,8 @@ impl RedisApi {
 
     async fn count_shard(&self, session: KeyspaceSession<'_>, shard: Option<u32>) -> Result<u64, Failure> {
         let (mut range, mut total, mut revision) = (KeyRange::default(), 0, None);
-        let limit = self.gateway().view().map_or(COUNT_KEYS_MAX, |node| count_limit(node.cluster_version()));
         loop {
-            let query = Query::Count { range: range.clone(), limit };
+            let query = Query::Count { range: range.clone(), limit: COUNT_UNLIMITED };
             match self.question(session, shard, query, revision).await? {
                 QueryAnswer::Count { count, next, revision: at } => {
                     total += count;
@@ -431,13 +427,12 @@ impl RedisApi {
         // transaction with several shards.
         let is_noted = is_raft && self.event_classes().is_on();
         let names_keys = is_noted || self.setup(keyspace).contract.shards > 1;
-        let limit = if names_keys && !self.is_new() { OLD_CHANGED_KEYS_MAX as u32 } else { RANGE_ITEMS_MAX };
         let (mut rest, mut first_revision) = (Some(Vec::new()), None);
         while let Some(start) = rest {
             // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
             let query = Query::Range {
                 range: KeyRange { start, end: None },
-                limit,
+                limit: RANGE_ITEMS_MAX,
                 keys_only: true,
                 descending: false,
             };

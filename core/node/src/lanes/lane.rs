@@ -132,9 +132,9 @@ impl Lane {
 
     /// Gives a request to its group, or to the group's leader. Otherwise the node routes the request after the lanes.
     fn route(&mut self, id: u64) -> Result<(), Fatal> {
-        let SharedState { now, ref config, ref directory, cluster_version, .. } = *self.shared;
+        let SharedState { now, ref config, ref directory, .. } = *self.shared;
         let Some(waiting) = self.own.router.get(id) else { return Ok(()) };
-        let Ok(Some(group)) = waiting.destination(config, directory, cluster_version) else { return Ok(()) };
+        let Ok(Some(group)) = waiting.destination(config, directory) else { return Ok(()) };
         self.give_to_raft(now, id, group).map(drop)
     }
 

@@ -29,7 +29,7 @@ impl Node {
         let keyspace = cuts::needs_task(directory, &request).expect("the query needs a task").clone();
         self.clock.observe(request.options.session.hlc());
         self.router.check(config, directory, version, &request)?;
-        refuse_by_contract(directory, &request, version).map_or(Ok(()), Err)?;
+        refuse_by_contract(directory, &request).map_or(Ok(()), Err)?;
         let age = cuts::has_cuts(&keyspace).then(|| self.clock.answer_hlc(config));
         let context =
             ReadContext { keyspace, age, is_strong: directory.read_level(&request) == Read::Strong };

@@ -52,7 +52,7 @@ impl Node {
         }
         self.router.check(&self.config, directory, version, request).ok()?;
         let group = routing::group_of(directory, request, None)?.ok()?;
-        let is_refused = routing::refuse_by_contract(directory, request, version).is_some();
+        let is_refused = routing::refuse_by_contract(directory, request).is_some();
         (!is_refused && self.has_replica(group) && !routing::is_for_fallback(&self.engines, request, group))
             .then_some(group)
     }

@@ -58,7 +58,7 @@ impl Node {
         let version = self.cluster_version();
         for id in self.router.routable(&self.directory, version, now.mono_ms, self.config.late_ms(now)) {
             let Some(waiting) = self.router.get(id) else { continue };
-            match waiting.destination(&self.config, &self.directory, self.cluster_version()) {
+            match waiting.destination(&self.config, &self.directory) {
                 Ok(Some(group)) if self.is_paced(now, &waiting.request.op, group, &mut command_bytes) => {
                     paced.push(id)
                 }

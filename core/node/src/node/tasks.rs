@@ -117,7 +117,7 @@ impl Node {
                 let keyspace =
                     spread::needs_task(directory, &request).expect("no other request needs a task");
                 self.router.check(config, directory, version, &request)?;
-                refuse_by_contract(directory, &request, version).map_or(Ok(()), Err)?;
+                refuse_by_contract(directory, &request).map_or(Ok(()), Err)?;
                 self.tasks.begin(config, TaskKind::Stream, client, |task| {
                     self.streams.work(task, keyspace, request)
                 })

@@ -161,12 +161,12 @@ impl Router {
     }
 }
 
-/// The refusal of a request of the Redis API that its keyspace or the cluster's version does not support.
-pub(super) fn refuse_by_contract(contract: &Contract, request: &Request, version: u32) -> Option<Problem> {
+/// The refusal of a request of the Redis API that its keyspace or this release does not support.
+pub(super) fn refuse_by_contract(contract: &Contract, request: &Request) -> Option<Problem> {
     let (Op::Redis(op), replication) = (&request.op, contract.replication) else { return None };
     if replication == Replication::Raft {
         let RedisOp::Run { program, .. } = op else { return None };
-        return program.check_commands(version).err();
+        return program.check_commands().err();
     }
     Some(Problem::not_applied(
         ErrorCode::InvalidArgument,

@@ -23,7 +23,6 @@ impl PendingRequest {
         &self,
         config: &NodeConfig,
         directory: &Directory,
-        cluster_version: u32,
     ) -> Result<Option<GroupId>, Problem> {
         let (request, name) = (&self.request, &self.request.keyspace);
         let own = name == META_NAME && !matches!(self.origin, Origin::Client { .. });
@@ -33,7 +32,7 @@ impl PendingRequest {
             None if name != META_NAME && config.keyspaces.contains(name) => return Ok(None),
             None => return Err(problems::keyspace_not_found(name)),
         };
-        refuse_by_contract(directory, request, cluster_version).map_or(Ok(Some(group)), Err)
+        refuse_by_contract(directory, request).map_or(Ok(Some(group)), Err)
     }
 
     /// Whether the fallback of a Raft shard sees the request before the Raft engine does.
@@ -70,17 +69,13 @@ impl PendingRequest {
 }
 
 /// The refusal of a request that its keyspace cannot carry out in any state.
-pub(crate) fn refuse_by_contract(
-    directory: &Directory,
-    request: &Request,
-    cluster_version: u32,
-) -> Option<Problem> {
+pub(crate) fn refuse_by_contract(directory: &Directory, request: &Request) -> Option<Problem> {
     let contract = directory.contract_of(request);
     value_kinds::refuse_other_kind(directory, request)
         .or_else(|| value_kinds::refuse_copies(&contract, request))
         .or_else(|| degrade::refuse_by_contract(&contract, request))
         .or_else(|| refuse_sharded(&contract, &request.op))
-        .or_else(|| programs::refuse_by_contract(&contract, request, cluster_version))
+        .or_else(|| programs::refuse_by_contract(&contract, request))
 }
 
 /// Whether the fallback of a Raft shard sees a client's request before the Raft engine does.

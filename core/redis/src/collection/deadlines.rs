@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use keyspace::program::{Deadline, FieldCheck};
-use types::{Feature, limits::VALUE_BYTES_MAX};
+use types::limits::VALUE_BYTES_MAX;
 
 use super::{
     Collection,
@@ -117,7 +117,6 @@ impl Members<'_> {
         self.drop_deadline(view, name)?;
         self.is_changed = true;
         let Some(Deadline { clock_ms, wall_ms }) = view.deadline(expiry) else { return Ok(()) };
-        view.require("an expiring field", Feature::FieldExpiry)?;
         let mut collection = self.pages(view)?;
         let hash_ms = collection.fields.get_or_insert_default().hash_ms_at(clock_ms);
         self.form = Form::Paged(collection);

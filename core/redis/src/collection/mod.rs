@@ -185,8 +185,4 @@ impl Pages for View<'_> {
     fn charge_members(&mut self, count: u64) -> Result<(), Failure> {
         Step::CopyMember.charge(self, count)
     }
-
-    fn allows_long_names(&self) -> bool {
-        self.has_long_strings()
-    }
 }

@@ -4,7 +4,6 @@ mod parsed;
 mod table;
 
 use bytes::Bytes;
-use types::{Feature, Problem, versions};
 
 pub use parsed::ParsedCommand;
 pub use table::COMMANDS;
@@ -98,9 +97,6 @@ pub struct Command {
     pub reads_values: bool,
     /// Whether it runs only in a [`crate::Program`], and not on a [`crate::KeySnapshot`].
     pub needs_program: bool,
-    /// The first cluster version at which a program may contain it. Before, it runs as a conditional transaction, so a
-    /// command that stores a new format must also [need a program](Command::needs_program).
-    pub since: u32,
     /// Whether it can wait for elements.
     pub blocks: bool,
     /// The function or the server command.
@@ -121,26 +117,23 @@ impl Command {
     }
 
     const fn bitmap(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
-        Command::data(name, arity, keys, run).of("bitmap").since(Feature::SecondRedisCommands)
+        Command::data(name, arity, keys, run).of("bitmap")
     }
 
     const fn field_expiry(name: &'static str, arity: i32, run: Run) -> Command {
-        Command::data(name, arity, (1, 1, 1), run).of("hash").only_in_programs().since(Feature::FieldExpiry)
+        Command::data(name, arity, (1, 1, 1), run).of("hash").only_in_programs()
     }
 
     const fn hyperloglog(name: &'static str, keys: (i32, i32, i32), run: Run) -> Command {
-        Command::data(name, -2, keys, run).of("hyperloglog").since(Feature::ThirdRedisCommands)
+        Command::data(name, -2, keys, run).of("hyperloglog")
     }
 
     const fn geo(name: &'static str, arity: i32, keys: (i32, i32, i32), run: Run) -> Command {
-        Command::data(name, arity, keys, run).of("geo").only_in_programs().since(Feature::FourthRedisCommands)
+        Command::data(name, arity, keys, run).of("geo").only_in_programs()
     }
 
     const fn sort(name: &'static str) -> Command {
-        Command::data(name, -2, (1, 1, 1), sort::sort)
-            .of("generic")
-            .only_in_programs()
-            .since(Feature::FourthRedisCommands)
+        Command::data(name, -2, (1, 1, 1), sort::sort).of("generic").only_in_programs()
     }
 
     const fn script(name: &'static str) -> Command {
@@ -176,7 +169,6 @@ impl Command {
             blind_up_to: 0,
             reads_values: true,
             needs_program: false,
-            since: versions::FIRST,
             blocks: false,
             kind,
         }
@@ -195,11 +187,7 @@ impl Command {
     }
 
     const fn only_in_programs(self) -> Command {
-        Command { needs_program: true, ..self.since(Feature::RedisPrograms) }
-    }
-
-    const fn since(self, feature: Feature) -> Command {
-        if feature.since() > self.since { Command { since: feature.since(), ..self } } else { self }
+        Command { needs_program: true, ..self }
     }
 
     const fn stores(self, destination: usize) -> Command {
@@ -228,11 +216,6 @@ impl Command {
 
     const fn blind_up_to(self, arguments: usize) -> Command {
         Command { blind_up_to: arguments, ..self }
-    }
-
-    /// Refuses the command in a program, if a leader of a cluster at this version may not know it.
-    pub(crate) fn check_version(&self, cluster_version: u32) -> Result<(), Problem> {
-        versions::require(self.name, self.since, cluster_version)
     }
 
     /// Whether it accepts this number of arguments, including its name.

@@ -1,7 +1,5 @@
 //! The table of all supported commands.
 
-use types::Feature;
-
 use super::{Command, NONE, ServerCommand, echo, ping};
 use crate::{
     bits, dump, geo, hash_expiry, hashes, hyperloglog, keys, lists, sets, sorted_sets, streams, strings,
@@ -22,11 +20,12 @@ const PAIRS: (i32, i32, i32) = (1, -1, 2);
 /// All arguments before a timeout.
 const BUT_LAST: (i32, i32, i32) = (1, -2, 1);
 
-/// All commands, in the order of their names. A new command ends with `.since(feature)`, for an unreleased version.
+/// All commands, in the order of their names. The leader of a program must know each of its commands, so
+/// a new command waits for a new cluster version.
 pub const COMMANDS: &[Command] = &[
     Command::server_command("acl", -2, "server", ServerCommand::Acl),
     Command::data("append", 3, ONE, strings::append).writes(),
-    Command::server_command("asking", 1, "cluster", ServerCommand::ClusterMode).since(Feature::RedisCluster),
+    Command::server_command("asking", 1, "cluster", ServerCommand::ClusterMode),
     Command::server_command("auth", -2, "connection", ServerCommand::Auth),
     Command::bitmap("bitcount", -2, ONE, bits::bitcount),
     Command::bitmap("bitfield", -2, ONE, bits::bitfield).writes(),
@@ -42,7 +41,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("bzpopmax", -3, BUT_LAST, sorted_sets::bzpopmax).of("sorted-set").writes().blocks(),
     Command::data("bzpopmin", -3, BUT_LAST, sorted_sets::bzpopmin).of("sorted-set").writes().blocks(),
     Command::server_command("client", -2, "connection", ServerCommand::Client),
-    Command::server_command("cluster", -2, "cluster", ServerCommand::Cluster).since(Feature::RedisCluster),
+    Command::server_command("cluster", -2, "cluster", ServerCommand::Cluster),
     Command::server_command("command", -1, "server", ServerCommand::Command),
     Command::server_command("config", -2, "server", ServerCommand::Config),
     Command::data("copy", -3, TWO, keys::copy).of("generic").stores(1).asks_times(),
@@ -51,10 +50,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("decrby", 3, ONE, strings::decrby).writes(),
     Command::data("del", -2, ALL, keys::del).of("generic").writes().no_values(),
     Command::server_command("discard", 1, "transactions", ServerCommand::Discard),
-    Command::data("dump", 2, ONE, dump::dump)
-        .of("generic")
-        .only_in_programs()
-        .since(Feature::ThirdRedisCommands),
+    Command::data("dump", 2, ONE, dump::dump).of("generic").only_in_programs(),
     Command::data("echo", 2, NONE, echo).of("connection"),
     Command::script("eval").writes(),
     Command::script("eval_ro"),
@@ -65,14 +61,10 @@ pub const COMMANDS: &[Command] = &[
     Command::data("expire", -3, ONE, keys::expire).of("generic").sets_expiry().asks_times().no_values(),
     Command::data("expireat", -3, ONE, keys::expireat).of("generic").sets_expiry().asks_times().no_values(),
     Command::data("expiretime", 2, ONE, keys::expiretime).of("generic").asks_times().no_values(),
-    Command::script("fcall").writes().since(Feature::FourthRedisCommands),
-    Command::script("fcall_ro").since(Feature::FourthRedisCommands),
-    Command::server_command("flushall", -1, "server", ServerCommand::FlushAll)
-        .writes()
-        .since(Feature::ThirdRedisCommands),
-    Command::server_command("flushdb", -1, "server", ServerCommand::FlushDb)
-        .writes()
-        .since(Feature::ThirdRedisCommands),
+    Command::script("fcall").writes(),
+    Command::script("fcall_ro"),
+    Command::server_command("flushall", -1, "server", ServerCommand::FlushAll).writes(),
+    Command::server_command("flushdb", -1, "server", ServerCommand::FlushDb).writes(),
     Command::server_command("function", -2, "scripting", ServerCommand::Function),
     Command::geo("geoadd", -5, ONE, geo::geoadd).writes(),
     Command::geo("geodist", -4, ONE, geo::geodist),
@@ -159,21 +151,14 @@ pub const COMMANDS: &[Command] = &[
     Command::server_command("punsubscribe", -1, "pubsub", ServerCommand::PUnsubscribe),
     Command::server_command("quit", -1, "connection", ServerCommand::Quit),
     Command::server_command("quorate", -2, "connection", ServerCommand::Quorate),
-    Command::server_command("randomkey", 1, "generic", ServerCommand::RandomKey)
-        .since(Feature::ThirdRedisCommands),
-    Command::server_command("readonly", 1, "cluster", ServerCommand::ClusterMode)
-        .since(Feature::RedisCluster),
-    Command::server_command("readwrite", 1, "cluster", ServerCommand::ClusterMode)
-        .since(Feature::RedisCluster),
+    Command::server_command("randomkey", 1, "generic", ServerCommand::RandomKey),
+    Command::server_command("readonly", 1, "cluster", ServerCommand::ClusterMode),
+    Command::server_command("readwrite", 1, "cluster", ServerCommand::ClusterMode),
     Command::data("rename", 3, TWO, keys::rename).of("generic").writes(),
     Command::data("renamenx", 3, TWO, keys::renamenx).of("generic").writes(),
     Command::server_command("reset", 1, "connection", ServerCommand::Reset),
-    Command::data("restore", -4, ONE, dump::restore)
-        .of("generic")
-        .writes()
-        .only_in_programs()
-        .since(Feature::ThirdRedisCommands),
-    Command::server_command("role", 1, "server", ServerCommand::Role).since(Feature::SecondRedisCommands),
+    Command::data("restore", -4, ONE, dump::restore).of("generic").writes().only_in_programs(),
+    Command::server_command("role", 1, "server", ServerCommand::Role),
     Command::list("rpop", -2, ONE, lists::rpop).writes(),
     Command::list("rpoplpush", 3, TWO, lists::rpoplpush).writes(),
     Command::list("rpush", -3, ONE, lists::rpush).writes(),
@@ -185,8 +170,7 @@ pub const COMMANDS: &[Command] = &[
     Command::data("sdiff", -2, ALL, sets::sdiff).of("set"),
     Command::data("sdiffstore", -3, ALL, sets::sdiffstore).of("set").stores(0),
     Command::server_command("select", 2, "connection", ServerCommand::Select),
-    Command::server_command("sentinel", -2, "sentinel", ServerCommand::Sentinel)
-        .since(Feature::RedisSentinel),
+    Command::server_command("sentinel", -2, "sentinel", ServerCommand::Sentinel),
     Command::data("set", -3, ONE, strings::set).sets_expiry().blind_up_to(3),
     Command::bitmap("setbit", 4, ONE, bits::setbit).writes(),
     Command::data("setex", 4, ONE, strings::setex).sets_expiry(),
@@ -196,31 +180,24 @@ pub const COMMANDS: &[Command] = &[
     Command::data("sintercard", -3, NONE, sets::sintercard).of("set").counted_at(1),
     Command::data("sinterstore", -3, ALL, sets::sinterstore).of("set").stores(0),
     Command::data("sismember", 3, ONE, sets::sismember).of("set"),
-    Command::server_command("slowlog", -2, "server", ServerCommand::SlowLog)
-        .since(Feature::SecondRedisCommands),
+    Command::server_command("slowlog", -2, "server", ServerCommand::SlowLog),
     Command::data("smembers", 2, ONE, sets::smembers).of("set"),
     Command::data("smismember", -3, ONE, sets::smismember).of("set"),
     Command::data("smove", 4, TWO, sets::smove).of("set").writes(),
     Command::sort("sort").stores(1),
     Command::sort("sort_ro"),
     Command::data("spop", -2, ONE, sets::spop).of("set").writes(),
-    Command::server_command("spublish", 3, "pubsub", ServerCommand::SPublish)
-        .names(ONE)
-        .since(Feature::RedisEvents),
+    Command::server_command("spublish", 3, "pubsub", ServerCommand::SPublish).names(ONE),
     Command::data("srandmember", -2, ONE, sets::srandmember).of("set"),
     Command::data("srem", -3, ONE, sets::srem).of("set").writes(),
     Command::data("sscan", -3, ONE, sets::sscan).of("set"),
-    Command::server_command("ssubscribe", -2, "pubsub", ServerCommand::SSubscribe)
-        .names(ALL)
-        .since(Feature::RedisCluster),
+    Command::server_command("ssubscribe", -2, "pubsub", ServerCommand::SSubscribe).names(ALL),
     Command::data("strlen", 2, ONE, strings::strlen),
     Command::server_command("subscribe", -2, "pubsub", ServerCommand::Subscribe),
     Command::data("substr", 4, ONE, strings::getrange),
     Command::data("sunion", -2, ALL, sets::sunion).of("set"),
     Command::data("sunionstore", -3, ALL, sets::sunionstore).of("set").stores(0),
-    Command::server_command("sunsubscribe", -1, "pubsub", ServerCommand::SUnsubscribe)
-        .names(ALL)
-        .since(Feature::RedisCluster),
+    Command::server_command("sunsubscribe", -1, "pubsub", ServerCommand::SUnsubscribe).names(ALL),
     Command::server_command("time", 1, "server", ServerCommand::Time),
     Command::data("touch", -2, ALL, keys::exists).of("generic").no_values(),
     Command::data("ttl", 2, ONE, keys::ttl).of("generic").asks_times().no_values(),

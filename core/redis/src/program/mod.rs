@@ -125,7 +125,7 @@ pub struct ProgramResult {
     pub wait: Option<Wait>,
     /// The first permissions that scripts lacked, for the audit log. A script can hide such an error from its reply.
     pub denied: Vec<String>,
-    /// The use of keys, if it was requested. A leader of release 0.4.0 reports none.
+    /// The use of keys, if it was requested.
     pub usage: Option<KeyUsage>,
     /// The size of a [deferred](Program::defers_large_values) value. No command has run then.
     pub deferred_bytes: Option<u64>,
@@ -179,8 +179,6 @@ pub struct ProgramLimits {
     pub changes: usize,
     /// Largest encoded size of the changes.
     pub entry_bytes: usize,
-    /// The cluster's version, which limits the size of new values.
-    pub cluster_version: u32,
 }
 
 impl ProgramLimits {
@@ -191,7 +189,6 @@ impl ProgramLimits {
             is_trial: false,
             changes: PROGRAM_CHANGES_MAX,
             entry_bytes: PROGRAM_BYTES_MAX,
-            cluster_version: types::versions::NEWEST,
         }
     }
 }
@@ -295,14 +292,13 @@ impl Program {
         }
     }
 
-    /// Checks that every node of a cluster at this version knows all commands. Both the sender and the leader check,
-    /// so no program is committed without one of its commands.
+    /// Checks that this release knows all commands, so that no program is committed without one of its commands.
     ///
     /// # Errors
-    /// `UNSUPPORTED_VERSION` for a command that is too new, or that this release does not know.
-    pub fn check_commands(&self, cluster_version: u32) -> Result<(), Problem> {
+    /// `UNSUPPORTED_VERSION` for a command of a later release.
+    pub fn check_commands(&self) -> Result<(), Problem> {
         self.commands.iter().filter_map(|arguments| arguments.first()).try_for_each(|name| match find(name) {
-            Some(command) => command.check_version(cluster_version),
+            Some(_) => Ok(()),
             None => Err(Problem::not_applied(
                 ErrorCode::UnsupportedVersion,
                 format!("a node's release lacks the command {:.32}", String::from_utf8_lossy(name)),

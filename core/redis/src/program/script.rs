@@ -79,8 +79,6 @@ pub trait Scripts: Send {
 pub struct ScriptContext<'a> {
     /// The interpreter.
     pub engine: &'a mut dyn Scripts,
-    /// The cluster's version. A script that calls a newer command is stopped, and has no effect.
-    pub cluster_version: u32,
 }
 
 /// The table's function for `EVAL` and its variants. A program runs them itself, so only a script calls this function.
@@ -115,7 +113,7 @@ pub(super) fn eval(
     let script = program.scripts.iter().find(is_named);
     let script = script.ok_or(Failure::known("NOSCRIPT No matching script. Please use EVAL."))?;
     // Checked second: a read-only program without a script's text runs as a read, which has no engine.
-    let ScriptContext { engine, cluster_version } = scripts.ok_or(Failure::known(
+    let ScriptContext { engine } = scripts.ok_or(Failure::known(
         "ERR quorate: scripts are turned off on the keyspace's leader; set [redis] scripts = true on every node",
     ))?;
     view.caller = Caller::Script;
@@ -129,8 +127,7 @@ pub(super) fn eval(
     };
     let outcome = engine.run(call, &mut |called, protocol| {
         view.protocol = protocol;
-        let reply = call_command(view, program, start, command.writes, *cluster_version, &called)
-            .unwrap_or_else(Reply::from);
+        let reply = call_command(view, program, start, command.writes, &called).unwrap_or_else(Reply::from);
         view.charge_bytes(reply.bytes()).map(|()| reply).map_err(Stopped)
     });
     let answer = outcome.map_err(|Stopped(failure)| view.fail_unless_trial(Fault::Stopped(failure)));
@@ -143,7 +140,6 @@ fn call_command(
     program: &Program,
     start: Savepoint,
     may_write: bool,
-    cluster_version: u32,
     arguments: &[Bytes],
 ) -> Answer {
     view.charge_items(arguments.len() as u64)?;
@@ -153,7 +149,6 @@ fn call_command(
         Some(why) => Failure::new(format!("{NOT_IN_SCRIPT}: {}: {why}", name.escape_ascii())),
         None => Failure::known("ERR Unknown Redis command called from script"),
     })?;
-    command.check_version(cluster_version).map_err(|problem| view.refuse(problem))?;
     if !command.takes(arguments.len()) {
         return Err(Failure::known("ERR Wrong number of args calling Redis command from script"));
     }

@@ -35,10 +35,6 @@ impl Pages for MemoryPages {
         self.budget = self.budget.checked_sub(count).ok_or(Failure::known("ERR too much work"))?;
         Ok(())
     }
-
-    fn allows_long_names(&self) -> bool {
-        true
-    }
 }
 
 /// Runs every operation of a tree on arbitrary pages, which must not panic. This is the entry of the fuzz target.

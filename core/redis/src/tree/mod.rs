@@ -16,7 +16,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use keyspace::program::PageId;
-use types::limits::{PAGE_BYTES_MAX, REDIS_MEMBER_BYTES_MAX, REDIS_VALUE_BYTES_MAX};
+use types::limits::{REDIS_MEMBER_BYTES_MAX, REDIS_VALUE_BYTES_MAX};
 
 pub(crate) use cursor::Cursor;
 pub use memory::exercise_pages;
@@ -32,10 +32,6 @@ const TOO_MANY: Failure = Failure::known(
     "ERR not carried out: a collection has at most 4294967295 members; spread them over several keys",
 );
 
-/// Most bytes in the name of an item before cluster version 12: the longest row, less the level and the framing of one
-/// cell.
-const OLD_NAME_BYTES_MAX: usize = PAGE_BYTES_MAX - 16;
-
 /// The page that holds the first unused page number of a collection. Lower numbers are never allocated.
 pub(crate) const COUNTER_PAGE: u64 = 7;
 
@@ -46,8 +42,6 @@ pub(crate) trait Pages {
     fn delete(&mut self, id: PageId) -> Result<(), Failure>;
     /// Accounts for items that are read or written one after another.
     fn charge_members(&mut self, count: u64) -> Result<(), Failure>;
-    /// Whether a name may exceed a row.
-    fn allows_long_names(&self) -> bool;
 }
 
 /// An element of a tree. Its key is the number, then the name. A number 0 and an empty name take no space.
@@ -100,7 +94,7 @@ impl Tree {
 
     /// Stores an item at the place of its key, and returns the item that it replaces.
     pub fn put(self, pages: &mut dyn Pages, item: &Item) -> Result<Option<Item>, Failure> {
-        let cells = cells_of(pages, std::slice::from_ref(item))?;
+        let cells = cells_of(std::slice::from_ref(item))?;
         let Some(root) = self.root(pages)? else {
             return self.build(pages, &cells).map(|()| None);
         };
@@ -157,7 +151,7 @@ impl Tree {
             return Ok(());
         }
         pages.charge_members(items.len() as u64)?;
-        let cells = cells_of(pages, items)?;
+        let cells = cells_of(items)?;
         let Some(root) = self.root(pages)? else {
             return if rank == 0 { self.build(pages, &cells) } else { Err(DAMAGED) };
         };
@@ -171,7 +165,7 @@ impl Tree {
     /// Replaces the item at a rank below the length. The key must stay the same.
     pub fn replace(self, pages: &mut dyn Pages, rank: u64, item: &Item) -> Result<(), Failure> {
         let path = self.seek_rank(pages, rank)?;
-        let cells = cells_of(pages, std::slice::from_ref(item))?;
+        let cells = cells_of(std::slice::from_ref(item))?;
         self.splice(pages, path, cells, 0)
     }
 
@@ -254,15 +248,13 @@ fn check_capacity(root: &Page, added: u64) -> Result<(), Failure> {
     if root.level() > 1 && root.count()? + added > u32::MAX.into() { Err(TOO_MANY) } else { Ok(()) }
 }
 
-fn cells_of(pages: &dyn Pages, items: &[Item]) -> Result<Vec<u8>, Failure> {
-    let name_bytes_max = if pages.allows_long_names() { REDIS_MEMBER_BYTES_MAX } else { OLD_NAME_BYTES_MAX };
+fn cells_of(items: &[Item]) -> Result<Vec<u8>, Failure> {
     let mut cells = Vec::new();
     for item in items {
-        let sizes = [(item.name.len(), name_bytes_max), (item.value.len(), REDIS_VALUE_BYTES_MAX)];
+        let sizes = [(item.name.len(), REDIS_MEMBER_BYTES_MAX), (item.value.len(), REDIS_VALUE_BYTES_MAX)];
         if let Some((bytes, limit)) = sizes.into_iter().find(|(bytes, limit)| bytes > limit) {
-            let until = if limit == OLD_NAME_BYTES_MAX { " until `quorate upgrade finalize`" } else { "" };
             return Err(Failure::new(format!(
-                "ERR not carried out: a member has {bytes} bytes, and the limit is {limit}{until}; store it in parts"
+                "ERR not carried out: a member has {bytes} bytes, and the limit is {limit}; store it in parts"
             )));
         }
         put_cell(&mut cells, item.key(), &item.value);

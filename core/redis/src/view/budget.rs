@@ -5,10 +5,7 @@
 use bytes::Bytes;
 use keyspace::program::Change;
 use storage::StoreError;
-use types::{
-    Feature, Problem,
-    limits::{PROGRAM_BYTES_MAX, VALUE_BYTES_MAX},
-};
+use types::{Problem, limits::PROGRAM_BYTES_MAX};
 
 use super::View;
 use crate::{Failure, Fallback, Publication, glob};
@@ -132,10 +129,6 @@ impl View<'_> {
     pub(crate) fn publish(&mut self, published: Publication) -> Result<(), Failure> {
         published.check_size().map_err(|problem| self.refuse(problem))?;
         let Publication { channel, message, .. } = &published;
-        // A node of release 0.6.0 would drop such a message after the commit.
-        if message.len() > VALUE_BYTES_MAX {
-            self.require("a message above 1.5 MiB in a script or transaction", Feature::LargeMessages)?;
-        }
         self.budget.published_bytes += (channel.len() + message.len()).max(MESSAGE_BYTES_MIN);
         if self.budget.published_bytes > PUBLISHED_BYTES_MAX {
             self.refuse(too_large(format!(
@@ -193,12 +186,6 @@ impl View<'_> {
         if bytes > READ_BYTES_MAX {
             self.refuse(too_large(format!("the values have more than {READ_BYTES_MAX} bytes together")));
         }
-    }
-
-    /// Refuses the program unless the cluster's version has a feature.
-    pub(crate) fn require(&mut self, subject: &str, feature: Feature) -> Result<(), Failure> {
-        let version = self.shard()?.limits.cluster_version;
-        types::versions::require(subject, feature.since(), version).map_err(|problem| self.refuse(problem))
     }
 
     /// Turns this refusal into an ordinary error of its command, if it is the fault.

@@ -198,7 +198,6 @@ impl View<'_> {
         if bytes > VALUE_BYTES_MAX && self.context.is_some() {
             if let Value::String(string) = &value
                 && string.len() <= REDIS_VALUE_BYTES_MAX
-                && self.has_large_values()
             {
                 if let Ok(head) = self.new_string(string) {
                     self.set(key, Value::Paged(head), expiry);
@@ -206,8 +205,7 @@ impl View<'_> {
                 return;
             }
             self.refuse(too_large(format!(
-                "the value has {bytes} bytes, and the limit is {}",
-                self.value_limit()
+                "the value has {bytes} bytes, and the limit is {REDIS_VALUE_BYTES_MAX} bytes"
             )));
         }
         // A whole collection is encoded once, after the last command.

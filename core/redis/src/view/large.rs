@@ -11,7 +11,7 @@ use keyspace::program::{
     string_pieces,
 };
 use types::{
-    ClusterVersion, ErrorCode, Feature, Problem,
+    ErrorCode, Problem,
     limits::{PAGE_BYTES_MAX, REDIS_STRING_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX},
 };
 
@@ -37,37 +37,17 @@ fn parts_of(page: Option<&[u8]>) -> u8 {
 }
 
 impl View<'_> {
-    pub(super) fn has_large_values(&self) -> bool {
-        self.context.is_some_and(|context| context.limits.cluster_version.has(Feature::LargeValues))
-    }
-
-    pub(crate) fn has_long_strings(&self) -> bool {
-        self.context.is_some_and(|context| context.limits.cluster_version.has(Feature::LongStrings))
-    }
-
-    /// The limit of a value, for an error.
-    pub(super) fn value_limit(&self) -> String {
-        match self.context {
-            _ if self.has_large_values() => format!("{REDIS_VALUE_BYTES_MAX} bytes"),
-            Some(_) => format!("{VALUE_BYTES_MAX} bytes until `quorate upgrade finalize`"),
-            None => format!("{VALUE_BYTES_MAX} bytes"),
-        }
-    }
-
-    /// Refuses to write a part of this size, or to extend a string to this length.
+    /// Refuses to write a part of this size, or to extend a string to this length. Only a program has pages.
     pub(crate) fn check_length(&self, part_bytes: usize, length: usize) -> Result<(), Failure> {
-        let is_long = self.has_long_strings();
-        let limit = match self.has_large_values() {
-            true if part_bytes > REDIS_VALUE_BYTES_MAX => self.value_limit(),
-            _ if is_long && length > REDIS_STRING_BYTES_MAX => format!("{REDIS_STRING_BYTES_MAX} bytes"),
-            true if !is_long && length > REDIS_VALUE_BYTES_MAX => {
-                format!("{REDIS_VALUE_BYTES_MAX} bytes until `quorate upgrade finalize`")
-            }
-            false if length > VALUE_BYTES_MAX => self.value_limit(),
+        let limit = match self.context {
+            None if length > VALUE_BYTES_MAX => VALUE_BYTES_MAX,
+            Some(_) if part_bytes > REDIS_VALUE_BYTES_MAX => REDIS_VALUE_BYTES_MAX,
+            Some(_) if length > REDIS_STRING_BYTES_MAX => REDIS_STRING_BYTES_MAX,
             _ => return Ok(()),
         };
         Err(Failure::new(format!(
-            "ERR string exceeds maximum allowed size (proto-max-bulk-len): a value of this store has at most {limit}"
+            "ERR string exceeds maximum allowed size (proto-max-bulk-len): a value of this store has at most \
+             {limit} bytes"
         )))
     }
 
@@ -172,13 +152,6 @@ impl View<'_> {
             return Ok(());
         }
         let parts = u8::try_from(page.len().div_ceil(LEAF_PART_BYTES)).map_err(|_| DAMAGED)?;
-        if !self.has_large_values() {
-            return Err(Failure::new(format!(
-                "ERR not carried out: a member needs {} bytes, and the limit is {}; store it in parts",
-                page.len(),
-                self.value_limit()
-            )));
-        }
         // A new neighbour splits off, and leaves the long leaf as it was.
         if self.pages.get(&id).is_some_and(|slot| slot.leaf.as_ref() == Some(&page)) {
             return self.charge_bytes(page.len() / 4);

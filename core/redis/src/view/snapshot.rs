@@ -4,8 +4,8 @@
 //! changes at once if none of the keys read has changed since. Otherwise the commands run again on the new values.
 //! So every command, and every sequence of commands, is one linearizable step.
 //!
-//! Snapshots serve the cases in which no leader runs a program: before cluster version 8, in keyspaces without a leader,
-//! for degraded reads, and beyond the limits of a program.
+//! Snapshots serve the cases in which no leader runs a program: in keyspaces without a leader, for degraded reads, and
+//! beyond the limits of a program.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +18,7 @@ use super::{
     Expiry, View,
     keys::{KeySlot, KeyState, StoredKey},
 };
-use crate::{
-    Answer, Content, Run, Value,
-    reading::{compares, packed},
-};
+use crate::{Answer, Content, Run, Value, reading::compares};
 
 /// Keys that were read in advance, with the changes of the commands so far.
 #[derive(Clone, Debug, Default)]
@@ -193,7 +190,7 @@ impl Changes {
             prev: false,
         });
         let deletes = self.deletes.iter().map(|key| TxnOp::delete(Keys::One(key.to_vec())));
-        let then = packed(puts.chain(deletes).collect());
+        let then = puts.chain(deletes).collect();
         Txn { compares: compares(self.unchanged.iter().cloned()), then, otherwise: Vec::new() }
     }
 }

@@ -9,7 +9,6 @@ use keyspace::program::{
     FIRST_PART_PAGE, Journal, STRING_PART_BYTES, put_overwrite, string_journal, string_journal_bytes,
     string_part,
 };
-use types::{ClusterVersion, Feature};
 
 use super::{
     Expiry, View,
@@ -65,9 +64,8 @@ impl View<'_> {
     /// Whether strings get journals. The pages of a replaced string count towards a quota until they are removed, so a
     /// shard needs room for all its data twice.
     fn splits_strings(&mut self) -> Result<bool, Failure> {
-        let Some(Context { rows, group, quota_bytes, limits, .. }) = self.context else { return Ok(false) };
-        Ok(limits.cluster_version.has(Feature::LongStrings)
-            && quota_bytes.is_none_or(|quota_bytes| rows.state(group).bytes <= quota_bytes / 2)
+        let Some(Context { rows, group, quota_bytes, .. }) = self.context else { return Ok(false) };
+        Ok(quota_bytes.is_none_or(|quota_bytes| rows.state(group).bytes <= quota_bytes / 2)
             && self.shows_records()?)
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use keyspace::program::{Change, totals};
 use redis::{Program, Protocol, Reply};
-use types::limits::{REDIS_MEMBER_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
+use types::limits::{REDIS_MEMBER_BYTES_MAX, REDIS_VALUE_BYTES_MAX};
 
 use crate::shard::{Shard, pipeline, repeated, script, transaction};
 
@@ -27,16 +27,13 @@ fn page_bytes(shard: &mut Shard) -> u64 {
 }
 
 #[test]
-fn values_have_7_mib_from_version_11_on() {
+fn values_have_7_mib() {
     for (put, get) in
         [("set k", "get k"), ("append k", "getdel k"), ("rpush k a", "rpop k"), ("hset k f", "hget k f")]
     {
         let (mut shard, largest) = (Shard::showing_records(), value(REDIS_VALUE_BYTES_MAX));
         assert!(write(&mut shard, put, &value(REDIS_VALUE_BYTES_MAX + 1)).contains("7340032"), "{put}");
-        shard.limits.cluster_version = 10;
-        assert!(write(&mut shard, put, &value(VALUE_BYTES_MAX + 1)).contains("upgrade finalize"), "{put}");
         assert_eq!(shard.send("exists k"), ":0");
-        shard.limits.cluster_version = 11;
         assert!(!write(&mut shard, put, &largest).starts_with('-'), "{put}");
         assert_eq!([shard.send("copy k c"), shard.send("rename c k")], [":1", "+OK"]);
         assert!(returns(&mut shard, get, &largest), "{put}");
@@ -44,12 +41,9 @@ fn values_have_7_mib_from_version_11_on() {
 }
 
 #[test]
-fn members_have_half_a_value_from_version_12_on() {
+fn members_have_half_a_value() {
     let (mut shard, largest) = (Shard::showing_records(), value(REDIS_MEMBER_BYTES_MAX));
     shard.send(repeated("zadd k", 500, |n| format!("{n} {n}")));
-    shard.limits.cluster_version = 11;
-    assert!(write(&mut shard, "zadd k 1", &value(VALUE_BYTES_MAX)).contains("upgrade finalize"));
-    shard.limits.cluster_version = 12;
     assert!(write(&mut shard, "zadd k 1", &value(REDIS_MEMBER_BYTES_MAX + 1)).contains("3670016"));
     let members = [0, 2, 1].map(|shorter| largest.slice(..largest.len() - shorter));
     for member in &members {

@@ -9,7 +9,6 @@ use keyspace::{
 use proptest::prelude::*;
 use redis::is_head;
 use types::{
-    Feature,
     limits::{REDIS_STRING_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX},
     rows::RaftRow,
 };
@@ -43,9 +42,10 @@ const COMMANDS: &[&str] = &[
 ];
 const KEYS: [&str; 2] = ["a", "b"];
 
+/// A shard that keeps its strings whole, as it does near its quota.
 fn rewriting() -> Shard {
     let mut shard = Shard::showing_records();
-    shard.limits.cluster_version = Feature::LongStrings.since() - 1;
+    shard.quota_bytes = Some(0);
     shard
 }
 
@@ -150,7 +150,6 @@ fn a_bitmap_has_the_size_of_redis_and_a_command_moves_only_a_value() {
     );
     let notice = RedisOnly::of(&shard.shown("bits").unwrap().value).unwrap().notice();
     assert_eq!(notice, format!("(quorate: value omitted: Redis string, bytes: {REDIS_STRING_BYTES_MAX})"));
-    assert!(rewriting().send(format!("setbit bits {last} 1")).starts_with('-'));
 }
 
 #[test]

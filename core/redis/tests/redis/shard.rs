@@ -11,7 +11,7 @@ use redis::{
     ScriptCommands, ScriptContext, Scripts, Stopped,
 };
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError};
-use types::{GroupId, LogPosition, Problem, versions};
+use types::{GroupId, LogPosition, Problem};
 
 /// Not the meta group, which has no history.
 const GROUP: GroupId = GroupId(64);
@@ -88,7 +88,6 @@ pub struct Shard {
     rows: Pending,
     pub shards: u32,
     pub limits: ProgramLimits,
-    pub cluster_version: u32,
     pub wall_ms: u64,
     pub clock_ms: u64,
     pub pages_all: bool,
@@ -107,7 +106,6 @@ impl Shard {
             rows,
             shards: 1,
             limits: ProgramLimits::with_work_us(250_000),
-            cluster_version: versions::NEWEST,
             wall_ms: 1_000_000,
             clock_ms: 0,
             pages_all: false,
@@ -146,7 +144,7 @@ impl Shard {
         shard
     }
 
-    /// Applies the entry with which a leader begins to use cluster version 9.
+    /// Applies the entry after which the other APIs see pages and deadlines.
     pub fn show_records(&mut self) {
         let changes = vec![Change::ShowRecords(ShardNumber { shard: 0, shards: self.shards })];
         let entry = ProgramEntry { index: self.next_index(), changes, origin: None };
@@ -190,7 +188,7 @@ impl Shard {
     pub fn run(&mut self, program: &Program) -> Result<ProgramResult, Problem> {
         program.validate()?;
         assert!(Program::decode(program.encode().into()).as_ref() == Ok(program));
-        let scripts = ScriptContext { engine: &mut CommandLists, cluster_version: self.cluster_version };
+        let scripts = ScriptContext { engine: &mut CommandLists };
         let execution = self.read(|context| redis::run(program, context, Some(scripts))).unwrap();
         self.changes = execution.changes;
         if !self.changes.is_empty() {

@@ -11,7 +11,7 @@ use node::{Fact, FactOp, api::redis::EVENTS_FACT};
 use redis::{EventClasses, Failure};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
-use types::{ErrorCode, Feature, NodeId, Problem};
+use types::{ErrorCode, NodeId, Problem};
 
 use super::Feeds;
 use crate::{
@@ -106,15 +106,10 @@ impl RedisApi {
     }
 
     /// `CONFIG SET notify-keyspace-events`. Applications repeat it at each start, so only a change needs a permission.
-    pub(crate) async fn set_event_classes(
-        &self,
-        keyspace: &str,
-        classes: EventClasses,
-    ) -> Result<(), Failure> {
+    pub(crate) async fn set_event_classes(&self, classes: EventClasses) -> Result<(), Failure> {
         let (current, mut revision) = self.node().map(setting).unwrap_or_default();
         if classes != current {
             self.node().map_err(|problem| Failure::from(&problem))?;
-            self.require(keyspace, "notify-keyspace-events", Feature::RedisEvents).await?;
             revision = self.store_event_classes(classes).await.map_err(|problem| Failure::from(&problem))?;
         }
         // An equal setting lacks its record if the first `CONFIG SET` still runs, or has failed.

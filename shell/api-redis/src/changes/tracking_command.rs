@@ -5,7 +5,7 @@ use std::sync::Arc;
 use access::{Action, Need, Span};
 use bytes::Bytes;
 use redis::{Answer, Failure, Reply};
-use types::{Feature, contract::Replication, limits::KEY_BYTES_MAX};
+use types::{contract::Replication, limits::KEY_BYTES_MAX};
 
 use super::tracker::{Mode, Tracker, TrackingOptions};
 use crate::{clients::parse_id, session::Session};
@@ -127,7 +127,6 @@ impl Session {
     async fn start_tracking(&mut self, mut options: TrackingOptions) -> Answer {
         let (api, keyspace) = (&self.api, self.keyspace());
         api.node().map_err(|problem| Failure::from(&problem))?;
-        api.require(keyspace, "CLIENT TRACKING", Feature::RedisEvents).await?;
         if options.redirect.is_some_and(|id| !self.entry.forward_invalidations(api, id, Vec::new())) {
             return Err(Failure::known("ERR The client ID you want redirect to does not exist"));
         }

@@ -178,7 +178,7 @@ impl Channels {
                 self.confirmed.send_replace(peers.iter().map(|peer| (*peer, 0)).collect());
                 tokio::select! {
                     _ = join_all(peers.iter().map(|peer| self.update_peer(&gateway, *peer))), if !peers.is_empty() => {}
-                    () = self.report_tallies(&gateway), if !peers.is_empty() => {}
+                    () = self.report_tallies(), if !peers.is_empty() => {}
                     changed = topology.changed() => if changed.is_err() { return },
                 }
             }

@@ -12,9 +12,9 @@ use std::{
 };
 
 use bytes::{Buf, BufMut};
-use gateway::{Gateway, PeerHandle};
+use gateway::PeerHandle;
 use tokio::time::{Instant, sleep};
-use types::{Feature, GroupId, NodeId};
+use types::{GroupId, NodeId};
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use super::{Channels, SubscriptionKind};
@@ -110,16 +110,14 @@ impl Channels {
         }
     }
 
-    /// Sends all tallies regularly, while another node has subscribers. Release 0.6.0 would deliver such a report.
-    pub(super) async fn report_tallies(&self, gateway: &Gateway) {
-        let (Some(peers), Ok(view)) = (self.peers.get(), gateway.view()) else {
+    /// Sends all tallies regularly, while another node has subscribers.
+    pub(super) async fn report_tallies(&self) {
+        let Some(peers) = self.peers.get() else {
             return std::future::pending().await;
         };
         loop {
             sleep(REPORT_EVERY).await;
-            if view.cluster_version() >= Feature::LargeMessages.since()
-                && self.listeners().has_peer_subscribers()
-            {
+            if self.listeners().has_peer_subscribers() {
                 let sent = self.sent();
                 if !sent.tallies.is_empty() {
                     broadcast(peers, sent.report());

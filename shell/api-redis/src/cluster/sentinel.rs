@@ -11,7 +11,7 @@ use bytes::Bytes;
 use gateway::Gateway;
 use redis::{Answer, Failure, Reply};
 use tokio::{sync::Notify, time::sleep};
-use types::{Feature, contract::Replication};
+use types::contract::Replication;
 
 use super::{
     masters::{Master, Masters},
@@ -149,7 +149,6 @@ impl RedisApi {
         let nodes = sentinel.nodes.get().ok_or(Failure::known(
             "LOADING UNAVAILABLE not carried out: this node is starting; ask another sentinel",
         ))?;
-        self.require(nodes.keyspace(), "SENTINEL", Feature::RedisSentinel).await?;
         nodes.await_peers().await;
         let (MasterChoice { master, is_cut_off }, own) = (sentinel.refresh(nodes), self.gateway().node_id());
         let others = Vec::from_iter(nodes.known().into_iter().filter(|other| other.node != own));

@@ -115,7 +115,6 @@ impl Connection {
             self.reply(Failure::from(&problem).into());
             return None;
         }
-        api.await_version(session.keyspace, parsed.command.since).await;
         if api.is_degraded(session.keyspace, self.session.last_receipt())
             && let Err(problem) = api.await_pending(session.keyspace, &parsed, session.token).await
         {

@@ -8,7 +8,7 @@ use gateway::unexpected;
 use keyspace::program::may_be_deadline;
 use node::RedisAnswer;
 use redis::{EXPIRING_HASH_ENCODING, Fallback, KeyRead, MARK, Program, Protocol, Reply, is_head};
-use types::{Feature, Problem};
+use types::Problem;
 
 use crate::{RedisApi, api::KeyspaceSession, preload::Read};
 
@@ -35,18 +35,15 @@ impl RedisApi {
             return Err(needs_program("a key is Redis-only"));
         }
         let session = KeyspaceSession { keyspace, token: &read.receipt.session };
-        if self.setup(keyspace).cluster_version >= Feature::FieldExpiry.since() {
-            let is_hash = |value: &[u8]| value.strip_prefix(MARK).is_some_and(|rest| rest.starts_with(b"h"));
-            let hashes = rows().filter(|(key, row)| key.value && is_hash(&row.value));
-            let hashes = Vec::from_iter(hashes.map(|(key, row)| (&key.key, row.mod_revision)));
-            let Some(encodings) =
-                self.ask_about_keys(session, &["object", "encoding"], &hashes, true).await?
-            else {
-                return Ok(None);
-            };
-            if encodings.contains(&Reply::text(EXPIRING_HASH_ENCODING).encoded(Protocol::Two)) {
-                return Err(needs_program("a hash has expiring fields"));
-            }
+        let is_hash = |value: &[u8]| value.strip_prefix(MARK).is_some_and(|rest| rest.starts_with(b"h"));
+        let hashes = rows().filter(|(key, row)| key.value && is_hash(&row.value));
+        let hashes = Vec::from_iter(hashes.map(|(key, row)| (&key.key, row.mod_revision)));
+        let Some(encodings) = self.ask_about_keys(session, &["object", "encoding"], &hashes, true).await?
+        else {
+            return Ok(None);
+        };
+        if encodings.contains(&Reply::text(EXPIRING_HASH_ENCODING).encoded(Protocol::Two)) {
+            return Err(needs_program("a hash has expiring fields"));
         }
         let unleased: Vec<(&Bytes, u64)> = rows()
             .filter(|(_, row)| row.lease.is_none_or(may_be_deadline))

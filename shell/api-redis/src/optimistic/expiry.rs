@@ -1,4 +1,4 @@
-//! Expiries as leases: with `expiry_leases`, and in old clusters, each expiring key is bound to a lease of its own.
+//! Expiries as leases: with `expiry_leases`, each expiring key is bound to a lease of its own.
 
 use std::sync::Arc;
 
@@ -84,20 +84,14 @@ impl RedisApi {
         let shards = u64::from(sharding.shards);
         let shard = u64::from(sharding.shard_of(&key));
         let ttl_ms = ttl_ms.max(LEASE_TTL_MS_MIN);
-        let is_new = self.is_new();
         let mut refusal = unexpected();
         for _ in 0..DRAWS_MAX {
             let drawn = getrandom::u64().map_err(|error| no_entropy(&error))? >> (u64::BITS - EXPIRY_BITS);
             // The last few numbers are excluded, so that adding a shard's offset stays in range.
             let drawn = drawn.min((1 << EXPIRY_BITS) - 2 * shards);
-            let own = if is_new { EXPIRY_PREFIX } else { OLD_EXPIRY_PREFIX };
-            let id = LeaseId((own << EXPIRY_BITS) + drawn);
+            let id = LeaseId((EXPIRY_PREFIX << EXPIRY_BITS) + drawn);
             let id = LeaseId(id.0 - id.0 % shards + shards + shard);
-            let grant = if is_new {
-                LeaseCommand::GrantToKeys { id, ttl_ms, until_ms }
-            } else {
-                LeaseCommand::Grant { id: Some(id), ttl_ms, beside: Vec::new(), owner: None }
-            };
+            let grant = LeaseCommand::GrantToKeys { id, ttl_ms, until_ms };
             match self.node()?.command(scope(keyspace, session, deadline), Command::Lease(grant)).await?.0 {
                 Outcome::Lease(LeaseOutcome::Granted { id, .. }) => return Ok(id),
                 outcome => refusal = refused(&outcome).unwrap_or_else(unexpected),

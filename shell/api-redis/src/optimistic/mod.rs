@@ -103,7 +103,7 @@ impl RedisApi {
             }
         }
         let writes = commands.iter().any(|parsed| parsed.command.writes);
-        self.check_count(keys.len(), writes)?;
+        RedisApi::check_count(keys.len())?;
         let _turns = if writes && turns == Turns::Wanted && !keys.is_empty() {
             let entering = self.places().enter(keyspace, keys.keys().copied());
             Some(timeout_at(deadline, entering).await.map_err(|_| missed_turn())?)

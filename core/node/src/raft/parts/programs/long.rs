@@ -120,7 +120,7 @@ impl Programs {
     ) {
         let token = Arc::downgrade(&self.long.as_ref().expect("a long program has begun").wanted);
         let (fork, mut pending) = (context.store.fork(replica.id()), std::mem::take(&mut self.pending));
-        let (scripts, cluster_version) = (context.config.scripts.clone(), context.cluster_version);
+        let scripts = context.config.scripts.clone();
         let (member, time, cpu_ms) =
             (replica.own().id, runtime.time.clone(), context.config.limits.script_cpu_ms);
         let limits = limits_of(context, BASE_WORK_US + WORK_US_PER_CPU_MS * cpu_ms);
@@ -137,7 +137,7 @@ impl Programs {
                 ..started.shard.with(rows, started.id, &lease_left_ms)
             };
             let mut engine = scripts.as_ref().map(|factory| factory.create(cpu_ms));
-            let run = run_counted(started.program(), context, engine.as_mut(), cluster_version)?;
+            let run = run_counted(started.program(), context, engine.as_mut())?;
             Ok(JobResult::Program(member, Some(Box::new(ProgramRun { used, ..run }))))
         });
         let job = LongJob { kind: LongJobKind::Program, group: replica.id(), work };

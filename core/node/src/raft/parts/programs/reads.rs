@@ -102,7 +102,7 @@ pub(crate) fn refuse_records(
     };
     Ok(is_refused.then(|| {
         Fallback::NeedsProgram.refusal(
-            "the keyspace has data of cluster version 8, and this node has not learned of that version yet",
+            "the keyspace uses Raft, and this node has not learned of its contract yet",
             "retry in a moment, or use another node",
         )
     }))

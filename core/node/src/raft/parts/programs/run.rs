@@ -192,8 +192,7 @@ impl Programs {
         let limits = ProgramLimits { is_trial: true, ..limits_of(context, TRIAL_US_MAX) };
         let trial =
             Context { limits, time: runtime.time.as_deref(), ..shard.with(rows, started.id, lease_left_ms) };
-        let run =
-            run_counted(program, trial, runtime.scripts.of(context.config, group), context.cluster_version)?;
+        let run = run_counted(program, trial, runtime.scripts.of(context.config, group))?;
         runtime.budget.spend(run.outcome.work.min(TRIAL_CHARGE_US_MAX));
         Ok(run)
     }
@@ -374,13 +373,7 @@ fn without_running(result: ProgramResult) -> ProgramRun {
 
 /// The limits of a program's final run at this leader.
 pub(super) fn limits_of(context: &EngineContext<'_>, work_us: u64) -> ProgramLimits {
-    ProgramLimits {
-        work_us,
-        is_trial: false,
-        changes: PROGRAM_CHANGES_MAX,
-        entry_bytes: PROGRAM_BYTES_MAX,
-        cluster_version: context.cluster_version,
-    }
+    ProgramLimits { work_us, is_trial: false, changes: PROGRAM_CHANGES_MAX, entry_bytes: PROGRAM_BYTES_MAX }
 }
 
 /// The origin for the entry of a forwarded program. A result that cannot reach the peer prevents the entry.

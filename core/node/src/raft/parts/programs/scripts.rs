@@ -49,7 +49,6 @@ pub(super) fn run_counted(
     program: &Program,
     context: Context<'_>,
     engine: Option<&mut Box<dyn Scripts>>,
-    cluster_version: u32,
 ) -> Result<ProgramRun, StoreError> {
     let mut counted = engine.map(|engine| CountedScripts {
         engine: engine.as_mut(),
@@ -57,11 +56,7 @@ pub(super) fn run_counted(
         stops: 0,
         is_trial: context.limits.is_trial,
     });
-    let outcome = redis::run(
-        program,
-        context,
-        counted.as_mut().map(|engine| ScriptContext { engine, cluster_version }),
-    )?;
+    let outcome = redis::run(program, context, counted.as_mut().map(|engine| ScriptContext { engine }))?;
     let (scripts, scripts_stopped) = counted.map_or((0, 0), |counted| (counted.runs, counted.stops));
     Ok(ProgramRun { outcome, scripts, scripts_stopped, used: None })
 }
