@@ -3,11 +3,11 @@
 use types::{ClusterVersion, Feature, versions};
 
 use crate::{
-    Change, Command, Contract, DelayedChange, Dispatch, JobChange, JobQuery, JobState, MAX_COMPACTION_LAG,
-    MIN_COMPACTION_LAG, PartitionAction, Query, RestoreStep, TxnPart, TxnStep,
+    Change, Command, Contract, DelayedChange, Dispatch, JobChange, JobQuery, JobState, PartitionAction,
+    Query, RestoreStep, TxnPart, TxnStep,
     limits::{
         BATCH_BYTES_MAX, LARGE_BATCH_BYTES_MAX, OPEN_TRANSACTIONS_MAX, PARTITIONS_MAX, STREAMS_MAX,
-        TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX, YEAR_S,
+        TRANSACTION_MS_MAX, TRANSACTION_PARTS_MAX,
     },
 };
 
@@ -114,17 +114,6 @@ impl Contract {
             return self.batch_bytes_max;
         }
         self.batch_bytes_max.max(self.hint("max.message.bytes").unwrap_or(0))
-    }
-
-    /// Kafka's name of a setting that releases before cluster version 7 would ignore or reject with this value.
-    pub fn setting_of_second_rules(&self) -> Option<&'static str> {
-        let settings = [
-            (MIN_COMPACTION_LAG, self.min_compaction_lag_ms() > 0),
-            (MAX_COMPACTION_LAG, self.max_compaction_lag_ms().is_some()),
-            ("delete.retention.ms", self.tombstone_retention_s > YEAR_S),
-            ("max.message.bytes", self.batch_bytes_max < 1_024),
-        ];
-        settings.into_iter().find_map(|(name, is_used)| is_used.then_some(name))
     }
 }
 

@@ -65,7 +65,6 @@ fn every_setting_is_shown_as_set_with_its_default_until_it_is_deleted() {
         let (name, default) = (setting.name, settings().default_value(setting));
         let contract = changed(Contract::default(), name, SET, &default).unwrap();
         assert_eq!(own(&contract), [format!("{name}={default}")]);
-        assert_eq!(contract.setting_of_second_rules(), None);
         assert_eq!(changed(contract, name, DELETE, ""), Ok(Contract::default()));
     }
 }
