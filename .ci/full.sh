@@ -404,18 +404,16 @@ step_redis_suite() {
 
 source .ci/releases.sh
 
-# The last release whose nodes cannot change.
-fixed_release=66cad2e
-
-# `with_old_release SCRIPT ARGUMENT...` runs a test that starts from that release.
+# `with_old_release SCRIPT ARGUMENT...` runs a test that starts from the last release.
 with_old_release() {
-    process_in_venv "$1" --old "target/releases/quorate-$fixed_release" "${@:2}"
+    process_in_venv "$1" --old "target/releases/quorate-${releases[-1]}" "${@:2}"
 }
 
-step nodes waits 30 "the pages about changes of nodes, refused nodes, and disks before an upgrade is finalized" \
+step nodes waits 30 "the pages about changes of nodes, refused nodes, and emptied or lost disks" \
     markdown release curl ip mount faketime releases
 step_nodes() {
-    each with_old_release manual/operator_pages membership/topology_refusals storage/disks disaster_recovery/lost_disks
+    each with_old_release manual/operator_pages membership/topology_refusals
+    each process storage/disks disaster_recovery/lost_disks
     process manual/operator_pages --only recover recover_stopped
     process disaster_recovery/recover_run
 }
@@ -433,7 +431,7 @@ step_returning() {
 
 step two_sides waits 15 "an old side that still serves, hangs, or starts on empty disks" release releases
 step_two_sides() {
-    process disaster_recovery/two_sides --old target/releases/quorate-619eb0af
+    process disaster_recovery/two_sides --old "target/releases/quorate-${releases[-1]}"
 }
 
 step old_disks works 15 "the lists of a promotion's lost writes, and their second application" release redis-py
@@ -463,7 +461,7 @@ step_helm_lifecycle() {
 # The needs of the tests that use a real client of each API.
 team_clients=(python-client kafka-libraries etcdctl redis-cli)
 
-step teams waits 15 "several teams on one cluster, with real clients, and the credentials of 0.2.0" \
+step teams waits 15 "several teams on one cluster, with real clients, and the APIs' own credentials" \
     release markdown openssl "${team_clients[@]}" releases
 step_teams() {
     with_old_release access/teams
@@ -515,15 +513,15 @@ step_any_node() {
 }
 
 step stopped_shards waits 10 "streams, watches and partial backups beside shards that have stopped" \
-    release kafka-libraries python-client releases
+    release kafka-libraries python-client
 step_stopped_shards() {
-    process_in_venv scale/stopped_shards --old "target/releases/quorate-${releases[2]}" "target/releases/quorate-${releases[3]}"
+    process_in_venv scale/stopped_shards
 }
 
-step nine_nodes works 20 "three nodes of release 0.3.0 grow to nine with placed keyspaces, and shrink, under load and kills" \
+step nine_nodes works 20 "three nodes of the last release grow to nine with placed keyspaces, and shrink, under load and kills" \
     release programs kafka-libraries releases
 step_nine_nodes() {
-    process_in_venv scale/nine_nodes --old "target/releases/quorate-${releases[2]}"
+    with_old_release scale/nine_nodes
 }
 
 step transfers works 15 "transfers across shards keep their total in reads and backups, under kills and partitions" release
@@ -537,9 +535,9 @@ step_leases() {
     process scale/leases
 }
 
-step cuts waits 15 "positions, merged watches and the cuts of backups, under kills and partitions" release releases
+step cuts waits 15 "positions, merged watches and the cuts of backups, under kills and partitions" release
 step_cuts() {
-    process scale/cuts --old "target/releases/quorate-${releases[3]}"
+    process scale/cuts
 }
 
 step spread_topics works 15 "three of Kafka's clients on six nodes, while leaders are killed and shards move" \
@@ -551,8 +549,7 @@ step_spread_topics() {
 step backups waits 30 "consumers continue after a restore; S3, damaged backups, users, the last node, rewinds" \
     release python-client kafka-libraries etcd etcdctl rclone mount systemd-analyze releases
 step_backups() {
-    process_in_venv backups/backups --old "target/releases/quorate-$fixed_release" \
-        --releases "${releases[@]/#/target/releases/quorate-}"
+    process_in_venv backups/backups --releases "${releases[@]/#/target/releases/quorate-}"
 }
 
 step reshards works 15 "a keyspace gets other shards under three examples, while a node and the command are killed" \
@@ -564,7 +561,7 @@ step_reshards() {
 step live_reshards works 15 "a keyspace grows from 1 to 24 shards while it serves, and its books stay exact" \
     release releases python-client kafka-libraries mount
 step_live_reshards() {
-    process_in_venv backups/live_reshards --old target/releases/quorate-619eb0af
+    with_old_release backups/live_reshards
 }
 
 source .ci/grown.sh

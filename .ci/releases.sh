@@ -1,12 +1,9 @@
 # The steps of the full tier that start from the data of each release, or from the programs of the last one.
 
-upgrade_from() {
-    process upgrades/upgrade --old "target/releases/quorate-$1"
-}
-
-step upgrade waits 30 "rolling upgrades from each release, and back; the queues of 0.7.0 drain" release releases
+step upgrade waits 30 "rolling upgrades from the last release, and back; a stop of all nodes of each earlier release" \
+    release releases
 step_upgrade() {
-    each upgrade_from "${releases[@]}"
+    process upgrades/upgrade --releases "${releases[@]/#/target/releases/quorate-}"
     process upgrades/upgrade_queues --old "target/releases/quorate-${releases[-1]}"
 }
 
@@ -25,9 +22,9 @@ step_old_store_full_disk() {
     process upgrades/old_store --old target/releases/quorate-619eb0af --full-disk
 }
 
-step client_requests waits 10 "the requests behind clients' features, during and after an upgrade" release releases
+step client_requests waits 10 "the requests behind clients' features" release
 step_client_requests() {
-    process http_api/client_requests --old target/releases/quorate-6f5165ea
+    process http_api/client_requests
 }
 
 step released works 30 "the Python tests, recipes and command line of the last release" \

@@ -269,7 +269,7 @@ def administrator(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", help="the binary of release 0.2.0")
+    parser.add_argument("--old", help="the binary of the last release")
 
 
 PARTS: dict[str, harness.Part] = {

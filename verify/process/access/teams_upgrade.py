@@ -1,4 +1,4 @@
-"""A part of teams.py: the credentials of release 0.2.0 work during an upgrade, and after `access enable`."""
+"""A part of teams.py: the APIs' own credentials work during an upgrade, and after `access enable`."""
 
 import argparse
 import json
@@ -67,8 +67,6 @@ class OldCredentials:
 def roll(site: Site, credentials: OldCredentials, binary: str) -> None:
     site.cluster.binary = binary
     for node in range(site.cluster.nodes):
-        if node == site.cluster.nodes - 1:
-            site.shell.fails("quorate user add early --token-file tokens", "quorate upgrade finalize")
         site.cluster.processes[node].terminate()
         equal(site.cluster.processes[node].wait(WAIT_S), 0)
         site.cluster.start(node).wait_ready()
@@ -85,7 +83,7 @@ def roll(site: Site, credentials: OldCredentials, binary: str) -> None:
 
 def upgrade(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     if not options.old:
-        raise harness.NotRun("--old names no binary of release 0.2.0")
+        raise harness.NotRun("--old names no binary")
     site = Site(options.binary, folder, nodes=3, users=None, settings="")
     site.cluster.binary, credentials = str(Path(options.old).resolve()), OldCredentials(site)
     with site:

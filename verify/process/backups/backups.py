@@ -21,11 +21,10 @@ import restores
 import rewinds
 
 # These parts are about clusters without users, five voters, or the nodes of earlier releases.
-SMALL_ONLY = ("lost-access", "own-schemes", "missed-spends", "old-release", "redis-old-release", "reshard-releases")
+SMALL_ONLY = ("lost-access", "own-schemes", "missed-spends", "reshard-releases")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", type=os.path.abspath, metavar="BINARY", help="the binary of release 0.2.0")
     parser.add_argument("--releases", type=os.path.abspath, nargs="+", metavar="BINARY", help="all releases")
     parser.add_argument("--pause-s", type=int, default=70, help="the pause of a backup's reader [70]")
 

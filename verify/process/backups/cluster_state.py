@@ -1,4 +1,4 @@
-"""Parts of backups.py: the state besides keys and records, backups without a majority, and release 0.2.0."""
+"""Parts of backups.py: the state besides keys and records, and backups without a majority."""
 
 import argparse
 import hashlib
@@ -238,26 +238,6 @@ def last_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "the last node gives a backup while it runs, and after it was killed"
 
 
-def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    if not options.old:
-        raise harness.NotRun("--old names no binary of release 0.2.0")
-    with BackupSite(options.old, folder, "old", nodes=3, version=1) as old:
-        open_account(old.cli)
-        old.cli.run("backup by-old.qbk")
-        new_cli = Cli(options.binary, old.cli.folder, old.cli.environment)
-        report = json.loads(new_cli.run("backup by-new.qbk --json", code=1)[0].splitlines()[0])
-        omitted = {each["kind"]: each["names"] for each in report["omitted"]}
-        equal((report["format"], omitted["stream"], omitted["consumer_group"]), (1, ["orders"], ["billing"]))
-    for name in "by-old", "by-new":
-        with BackupSite(options.binary, folder, name) as new:
-            new.cli.run(f"restore {name}.qbk")
-            equal(new.keys(), {"account": b"100"})
-            open_account(new.cli)
-            old_cli = Cli(old.cluster.binary, new.cli.folder, new.cli.environment)
-            old_cli.fails("backup of-new.qbk --keyspace default", "format 1")
-    return "backups of 0.2.0 restore, and its command takes no backup that would lack a stream"
-
-
 def json_lines(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster") as site:
         cli = site.cli
@@ -283,6 +263,5 @@ PARTS: dict[str, harness.Part] = {
     "missed-spends": missed_spends,
     "lost-writes": lost,
     "last-node": last_node,
-    "old-release": old_release,
     "json-lines": json_lines,
 }

@@ -40,7 +40,7 @@ TTL_MS = 15_000
 CLOCK_SLACK_MS = 100
 APPEND_SPARE_MIB = 30
 PROGRESS = re.compile(r"pass \d+, \d+ rows? left, expected pause \d+\.\d s")
-# The fields of release 0.6.0.
+# The fields that released programs read.
 PLANNED = "event keyspace shards hash keys bytes idempotency_keys disk_bytes spare_bytes effects obstacles silent_nodes"
 RESHARDED = "event keyspace shards hash keys streams idempotency_keys pause_seconds changes"
 
@@ -336,34 +336,33 @@ def mixed_releases(options: argparse.Namespace, folder: str, _dice: Random) -> s
     """Both command lines reshard before, during and after a rolling upgrade."""
     if not options.old:
         raise harness.NotRun("--old names no binary")
-    with BackupSite(options.old, folder, "cluster", 3, RESHARD_VERSION - 1) as site:
+    with BackupSite(options.old, folder, "cluster", 3, RESHARD_VERSION) as site:
         cluster, old = site.cluster, site.cli
         new = Cli(options.binary, old.folder, old.environment)
         put_keys(site, KEYS)
         keys = site.keys()
 
-        def reshard_by_both(is_live: bool) -> None:
-            equal(new.json(f"{RESHARD} --shards 3 --dry-run")["live"], is_live)
+        def reshard_by_both() -> None:
+            assert new.json(f"{RESHARD} --shards 3 --dry-run")["live"]
             for cli, shards in (new, 3), (old, 2):
                 report = cli.json(f"{RESHARD} --shards {shards}")
                 equal((set(RESHARDED.split()) - report.keys(), shards_of(site), site.keys()), (set(), shards, keys))
 
-        reshard_by_both(is_live=False)
+        reshard_by_both()
         cluster.binary = options.binary
         for node in cluster.founders:
             cluster.kill(node)
             cluster.start(node).wait_ready()
             cluster.wait_placed()
             if node == cluster.founders[0]:
-                reshard_by_both(is_live=False)
+                reshard_by_both()
         new.run("upgrade finalize")
-        cluster.wait_version(RESHARD_VERSION)
-        reshard_by_both(is_live=True)
+        reshard_by_both()
     return "the command lines of both releases reshard nodes of either release, and a mixed cluster"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", type=os.path.abspath, help="the binary of release 0.6.0")
+    parser.add_argument("--old", type=os.path.abspath, help="the binary of the last release")
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any
 
 import harness
-from backup_cluster import COMPLETE_NODE, BackupSite, Cli, relay_to
+from backup_cluster import COMPLETE_NODE, BackupSite, relay_to
 from harness import etcd_servers, resp
 from harness.cluster import wait_until
 from parts import WAIT_S, equal
@@ -191,29 +191,9 @@ def rewind(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "a rewind brings back the deadlines that are ahead, and fails if a list stays behind"
 
 
-def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    if not options.old:
-        raise harness.NotRun("--old names no binary of release 0.2.0")
-    since, keys = time.monotonic(), [f"session-{number}" for number in range(12)]
-    with BackupSite(options.binary, folder, "new", databases=DATABASES) as new:
-        new.cli.run("keyspace create sharded --shards 3")
-        send(new, *(f"SET {key} ann PX {HOUR_MS}" for key in keys), database=1)
-        old_cli = Cli(options.old, new.cli.folder, new.cli.environment)
-        old_cli.run("backup by-old.qbk")
-        send(new, "RPUSH list a")
-        old_cli.fails("backup refused.qbk", "format 1")
-    for name, binary in ("back", options.old), ("again", options.binary):
-        with BackupSite(binary, folder, name, version=2, databases=DATABASES) as target:
-            target.cli.run("restore by-old.qbk")
-            for key in keys:
-                has_remaining_time(target, key, since, database=1)
-    return "the command of 0.2.0 saves deadlines as leases, and fails for a keyspace with pages"
-
-
 PARTS: dict[str, harness.Part] = {
     "redis": restores,
     "redis-killed": interrupted,
     "redis-exports": exports,
     "redis-rewind": rewind,
-    "redis-old-release": old_release,
 }

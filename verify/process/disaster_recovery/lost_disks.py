@@ -1,12 +1,11 @@
 #!/usr/bin/env python3
 """Loses several disks, and makes mistakes in their recovery. No acknowledged write may vanish in silence.
 
-usage: disaster_recovery/lost_disks.py BINARY [--old BINARY] [--keys N] [--only PART...]
+usage: disaster_recovery/lost_disks.py BINARY [--keys N] [--only PART...]
 """
 
 import argparse
 import json
-import os
 import shutil
 import sys
 import time
@@ -80,30 +79,6 @@ def majority_of_a_shard(options: argparse.Namespace, folder: str, _dice: Random)
         wait_output(cluster, "lost-writes --only carts", "writes that a quorum acknowledged may be lost")
         cluster.wait_voters([0, 1, 2, 4])
     return "plans, dry runs and commands name the keyspace, and the accepted loss is listed"
-
-
-def before_finalization(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    if not options.old:
-        raise harness.NotRun("--old names no binary")
-    with with_spares(options.old, folder, founders=FIVE) as cluster:
-        cluster.cli("put", "key", "value")
-        cluster.stop()
-        destroy(cluster, 3, 4)
-        cluster.binary = os.path.abspath(options.binary)
-        cluster.start(*FIVE).wait_ready([0, 1, 2])
-
-        def knows_all(node: int) -> bool:
-            status = cluster.ask_json(node, "/v1/upgrade")
-            return bool(status) and all(member["release"] for member in status["members"])
-
-        wait_until("the members know all releases", lambda: all(map(knows_all, range(3))), WAIT_S)
-        assert "quorate upgrade finalize" in cluster.run("node", "replace", "3", "--new-disk", at=[0]).stderr
-        cluster.cli("upgrade", "finalize", at=[0])
-        for node in (3, 4):
-            cluster.cli("node", "replace", str(node), "--new-disk", at=[0])
-        cluster.wait_voters(FIVE)
-        assert cluster.cli("get", "key", at=[4]).strip() == "value"
-    return "the upgrade is finalized with two empty disks, and both are replaced"
 
 
 def early_start(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -183,10 +158,9 @@ def after_paxos_move(options: argparse.Namespace, folder: str, dice: Random) -> 
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", help="the binary of release 0.2.0")
     parser.add_argument("--keys", type=int, default=9_500, help="number of the Paxos keys that move")
 
 
 if __name__ == "__main__":
-    PARTS = (majority_of_a_shard, before_finalization, early_start, mistaken_recovery, two_emptied, after_paxos_move)
+    PARTS = (majority_of_a_shard, early_start, mistaken_recovery, two_emptied, after_paxos_move)
     harness.main_of_parts("lost_disks", __doc__, {part.__name__: part for part in PARTS}, arguments)

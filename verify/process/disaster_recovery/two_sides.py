@@ -240,7 +240,7 @@ def disks(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", help="the binary of release 0.6.0")
+    parser.add_argument("--old", help="the binary of the last release")
 
 
 if __name__ == "__main__":

@@ -1,9 +1,7 @@
 #!/usr/bin/env python3
 """Sends the requests that clients build their features on: descending lists, expiries, commits, and long sessions.
 
-usage: http_api/client_requests.py BINARY [--old BINARY] [--seed N]
-
-With `--old`, the cluster begins with that release, whose cluster version must be 10.
+usage: http_api/client_requests.py BINARY [--seed N]
 """
 
 import argparse
@@ -22,7 +20,6 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 import harness
 from harness.api_clients import HttpResponse, b64
 from harness.cluster import Cluster
-from harness.deadlines import wait_until
 
 LEADERLESS = {"replication": "leaderless", "on_partition": "reject", "ack": "all", "read": "causal"}
 # A node lacks some shards of the last two keyspaces, and so forwards.
@@ -235,39 +232,11 @@ def long_sessions(cluster: Cluster) -> None:
         assert len(str(got.headers)) < 1_500, got.headers
 
 
-def upgrade(cluster: Cluster, binary: str) -> None:
-    """Node 0 refuses or omits each feature while its peers lack it. Then the upgrade is finalized."""
-    cluster.binary = binary
-    cluster.crash(0)
-    cluster.wait_ready()
-    compares = [{"prefix": "a", "target": "digest", "result": "equal", "value": "0" * 32}]
-    for name in RAFT:
-        for response in (
-            send(cluster, "GET", f"{name}/keys?descending=true"),
-            send(cluster, "GET", "merged/keys?descending=true"),
-            send(cluster, "GET", f"{name}/values/a?part=expiry"),
-            send(cluster, "PUT", f"{name}/keys/a?keep_ttl=true"),
-            send(cluster, "POST", f"{name}/txn", {"compares": compares}),
-            send(cluster, "POST", f"{name}/txn", {"compares": compares, "then": [{"delete": {"key": "a"}}]}),
-            send(cluster, "POST", f"{name}/txn?remember=success", {}, Idempotency_Key="early"),
-        ):
-            assert response.json().get("code") == "UNSUPPORTED_VERSION", (name, response)
-        assert "digest" not in must(cluster, "GET", f"{name}/keys", Quorate_Digest="0")
-    etcd_ranges(cluster)
-    for node in range(1, cluster.nodes):
-        cluster.crash(node)
-        cluster.wait_ready()
-    wait_until("all nodes report the release", lambda: cluster.run("upgrade", "finalize").returncode == 0, 60)
-    cluster.wait_version(11)
-
-
 def test(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     checks = [descending_lists, etcd_ranges, expiries, digests, function_keys, racing_commits, balanced_keyspaces]
-    with Cluster(options.old or options.binary, f"{scratch}/four", 4) as cluster:
+    with Cluster(options.binary, f"{scratch}/four", 4) as cluster:
         for name, contract in KEYSPACES.items():
             cluster.create_keyspace(name, contract)
-        if options.old:
-            upgrade(cluster, options.binary)
         for check in checks:
             check(cluster)
     with Cluster(options.binary, f"{scratch}/one", 1, users="enforced") as cluster:
@@ -276,9 +245,5 @@ def test(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str
     return f"{len(checks) + 2} checks"
 
 
-def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", help="the binary of an earlier release")
-
-
 if __name__ == "__main__":
-    harness.main("client_requests", __doc__, test, arguments)
+    harness.main("client_requests", __doc__, test)

@@ -192,7 +192,7 @@ def after_loss(page: str, *, is_running: bool) -> harness.Part:
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", help="the binary of release 0.2.0")
+    parser.add_argument("--old", help="the binary of the last release")
 
 
 PAGES = {

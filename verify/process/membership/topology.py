@@ -144,7 +144,7 @@ def grow_and_shrink(has_kills: bool, options: argparse.Namespace, folder: str, d
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", help="the binary of release 0.2.0")
+    parser.add_argument("--old", help="the binary of the last release")
 
 
 if __name__ == "__main__":

@@ -89,7 +89,7 @@ def older_release(options: argparse.Namespace, folder: str, _dice: Random) -> st
         raise harness.NotRun("--old names no binary")
     with with_spares(options.binary, folder) as cluster:
         cluster.invite(3)
-        # That release knows no tokens, so its operator would list all members.
+        # A list of members makes the node dial its peers without asking for the cluster's version first.
         cluster.configure(3, members=(*FOUNDERS, 3))
         cluster.binary = os.path.abspath(options.old)
         cluster.start(3)
@@ -180,7 +180,7 @@ def weaker_node(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", help="the binary of release 0.2.0")
+    parser.add_argument("--old", help="the binary of the last release")
 
 
 if __name__ == "__main__":

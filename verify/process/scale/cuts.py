@@ -208,22 +208,13 @@ def without_cut(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         ran = cluster.run("restore", file, "--keyspace", "default", "--as", "copy")
         assert ran.returncode == 1 and "--accept-partial" in ran.stderr, ran
         assert restored(cluster, file, "--accept-partial") == expected
-
-        def older(*arguments: str) -> str:
-            environment = os.environ | cluster.client_environment()
-            ran = subprocess.run([options.old, *arguments], env=environment, capture_output=True, text=True, timeout=90)
-            assert ran.returncode == 0, ran
-            return ran.stderr
-
-        older("backup", file)
         wait_until("the status warns", lambda: warning in str(cluster.run("status")))
-        assert "without a cut" in older("restore", file, "--keyspace", "default", "--as", "older")
         cluster.admin("PUT", f"{BANK}/streams/orders", {"partitions": GROWN.shards})
         for partition in range(GROWN.shards):
             cluster.admin("POST", f"{BANK}/streams/orders/records?partition={partition}", b"order-in-memory")
         cluster.cli("backup", file)
         wait_until("the warning ends", lambda: warning not in str(cluster.run("status")))
-        assert "without a cut" not in older("restore", file, "--keyspace", "default", "--as", "whole")
+        cluster.cli("restore", file, "--keyspace", "default", "--as", "whole")
         assert balances(listed(cluster, "--keyspace", "whole")["items"]) == expected
         assert cluster.cli("stream", "read", "orders", "--keyspace", "whole").count("order-in-memory") == GROWN.shards
 
@@ -234,11 +225,10 @@ def without_cut(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         refused(cluster, f"{shard}{index + 1}", 410, "take a new cut", node=node)
         cluster.admin("DELETE", f"{BANK}/cut?cut={cut['cut']}", node=node)
         refused(cluster, f"{shard}{index}", 410, "take a new cut", node=node)
-    return "a backup without a cut is reported, and its restore needs consent; release 0.4.0 restores a cut"
+    return "a backup without a cut is reported, and its restore needs consent"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", type=os.path.abspath, required=True, metavar="BINARY", help="release 0.4.0")
     parser.add_argument("--faults", type=int, default=4, help="number of backups, each with a fault [4]")
 
 

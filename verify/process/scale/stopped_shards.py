@@ -39,8 +39,8 @@ KEYS = [f"key-{number}" for number in range(12)]
 class Outage:
     """The cluster, with the stream `orders` and some keys in each keyspace."""
 
-    def __init__(self, cluster: Cluster, releases: list[str]) -> None:
-        self.cluster, self.releases = cluster, releases
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
         # The partition in each keyspace's stopped shard.
         self.lost: dict[str, int] = {}
         for name, shard in STOPPED.items():
@@ -104,15 +104,8 @@ def backups(outage: Outage) -> None:
         outage.fails(f"restore {source} --partial --replace", 1, "would delete all keys")
     for selection, chosen in ("", whole), ("--keyspace tail", whole), ("--keyspace default", partial):
         assert chosen in outage.cli(f"restore --from @/repository --dry-run {selection}")
-    for binary in *outage.releases, outage.cluster.binary:
-        subprocess.run(
-            [binary, *outage.words("repository prune @/repository --keep-last 1")], check=True, capture_output=True
-        )
-        assert whole in outage.cli("repository list @/repository")
-    for binary in outage.releases:
-        for source in "@/rest.qbk", f"--from @/repository --id {partial}":
-            ran = subprocess.run([binary, *outage.words(f"restore --dry-run {source}")], capture_output=True, text=True)
-            assert ran.returncode == 1 and "newer release" in ran.stderr, ran
+    outage.cli("repository prune @/repository --keep-last 1")
+    assert whole in outage.cli("repository list @/repository")
 
 
 def restores(outage: Outage) -> None:
@@ -242,7 +235,7 @@ STEPS: list[Callable[[Outage], None]] = [
 
 def stopped_shards(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with with_spares(options.binary, folder, 'kafka.keyspace = "head"') as cluster:
-        outage = Outage(cluster, options.old)
+        outage = Outage(cluster)
         for node in DOOMED[:-1]:
             cluster.kill(node)
         for step in STEPS:
@@ -256,7 +249,7 @@ def held_key(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     shape = Shape("tail", shards=SHARDS)
     (held, free, *_), (deciding, *_) = ([key for key in KEYS if shape.shard_of(key) == shard] for shard in (0, 1))
     with with_spares(options.binary, folder, databases=["tail"]) as cluster:
-        outage, survivor = Outage(cluster, []), DOOMED[-1]
+        outage, survivor = Outage(cluster), DOOMED[-1]
         lease = cluster.admin("POST", "/v1/keyspaces/tail/leases", {"ttl_ms": 3_600_000, "beside": held})["id"]
         outage.call("PUT", f"tail/keys/{held}?lease={lease}", "x")
         outage.cli(f"shard lead 1 --node {survivor} --keyspace tail")
@@ -283,9 +276,5 @@ def held_key(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "a held key fails a Redis command in the usual time, and does not stall a partial backup"
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", nargs="*", default=[], help="binaries of releases that have repositories")
-
-
 if __name__ == "__main__":
-    harness.main_of_parts("stopped_shards", __doc__, {"outage": stopped_shards, "held_key": held_key}, add_arguments)
+    harness.main_of_parts("stopped_shards", __doc__, {"outage": stopped_shards, "held_key": held_key})

@@ -2,14 +2,11 @@
 """Starts nodes on emptied disks, on old copies of their disks and with other members, and repairs them with `quorate
 node replace`.
 
-usage: storage/disks.py BINARY [--old BINARY] [--seed N]
+usage: storage/disks.py BINARY [--seed N]
 
 A write is acknowledged while one node is down. Then the data directory of another node is emptied, and these two
 nodes start without the third. They must not elect a leader, since neither has the write. After the third node has
 returned, the write must be readable, and after the repair also without the third node.
-
-With `--old`, that release founds the cluster, and the upgrade is not finalized. Disks are then replaced without the
-topology.
 """
 
 import json
@@ -102,19 +99,18 @@ def repaired(servers, node, at, expected):
         servers.start(other).wait_ready()
 
 
-def commands_skip_the_rejected_node(servers, rejected, is_finalized):
+def commands_skip_the_rejected_node(servers, rejected):
     """A backup and the status of upgrades come from another node, even if the rejected node is the first endpoint."""
     order = sorted(range(3), key=lambda node: node != rejected)
     endpoints = ",".join("http://{}:{}".format(*servers.http_address(node)) for node in order)
     backup = ["backup", os.path.join(servers.folder, "rejected.qbk")]
-    pending = "no upgrade is pending" if is_finalized else "an upgrade to version"
-    for arguments, words in [(backup, f"{len(KEYSPACES)} keyspaces"), (["upgrade", "status"], pending)]:
+    for arguments, words in [(backup, f"{len(KEYSPACES)} keyspaces"), (["upgrade", "status"], "no upgrade is pending")]:
         command = [servers.binary, *arguments, "--endpoints", endpoints]
         ran = subprocess.run(command, capture_output=True, text=True, timeout=50)
         assert ran.returncode == 0 and words in ran.stdout + ran.stderr, ran
 
 
-def emptied_disk(servers, is_finalized):
+def emptied_disk(servers):
     """Nodes 0 and 1 acknowledge `paid`, then node 1 loses its disk."""
     expected = {}
     servers.kill(2)
@@ -131,13 +127,13 @@ def emptied_disk(servers, is_finalized):
     while time.monotonic() < until:
         assert not put(servers, 2, "other", b"x"), "two nodes acknowledged a write without the one that has all others"
     code, said = replace(servers, 1, 2)
-    assert code != 0 and ("NO_QUORUM" if is_finalized else "node 0 does not answer") in said, (code, said)
+    assert code != 0 and "NO_QUORUM" in said, (code, said)
     servers.start(0).wait_ready([0, 2])
     # The leaderless write is only on node 0 at first, and must reach node 2 before node 0 is killed again.
     for node in (0, 2):
         for (keyspace, key), value in expected.items():
             assert wait_until(f"{key} in {keyspace}", lambda: read(servers, node, key, keyspace), 20) == value
-    commands_skip_the_rejected_node(servers, 1, is_finalized)
+    commands_skip_the_rejected_node(servers, 1)
     repaired(servers, 1, 0, expected)
     return expected
 
@@ -206,25 +202,17 @@ def other_members(servers):
 
 def disks(options, scratch, _dice):
     """Tests the three mistakes on one cluster."""
-    with Cluster(options.old or options.binary, scratch, apis=()) as servers:
+    with Cluster(options.binary, scratch, apis=()) as servers:
         for keyspace, contract in KEYSPACES.items():
             if contract:
                 status, _, body = servers.ask(0, "PUT", f"/v1/keyspaces/{keyspace}", json.dumps(contract))
                 assert status in (200, 201), body
-        if options.old:
-            servers.stop()
-            servers.binary = options.binary
-            servers.start().wait_ready()
         other_members(servers)
-        expected = emptied_disk(servers, is_finalized=not options.old)
+        expected = emptied_disk(servers)
         old_copy(servers, expected)
     recent_image(options.binary, f"{scratch}/image")
     return "an emptied disk and an old copy neither voted nor served, and were repaired; changed members did not start"
 
 
-def arguments(parser):
-    parser.add_argument("--old", help="the binary of release 0.2.0")
-
-
 if __name__ == "__main__":
-    harness.main("disks", __doc__, disks, arguments)
+    harness.main("disks", __doc__, disks)

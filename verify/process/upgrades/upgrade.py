@@ -1,20 +1,17 @@
 #!/usr/bin/env python3
-"""Upgrades a cluster under load one node at a time, returns to the old release, upgrades again, and finalizes the
-upgrade.
+"""Upgrades clusters of earlier releases under load, in each way that the manual describes.
 
-usage: upgrades/upgrade.py BINARY --old BINARY [--seed N]
+usage: upgrades/upgrade.py BINARY --releases BINARY... [--only PART...] [--seed N]
 
-`--old` is the binary of an earlier release. Clients write to a keyspace of each kind of replication all the time, and
-every acknowledged write must exist at the end. If the old release has streams, records are appended between restarts.
-Otherwise streams must be refused until the upgrade is finalized. A Redis hash and keys with expiries change after each
-restart, and so does a list if the old release has lists.
-
-If the new release has a newer cluster version, the upgrade cannot be finalized while a node runs the old release.
-Afterwards the old release must refuse to start and give the reason. With equal versions there is nothing to finalize.
+`--releases` are the binaries of all releases, oldest first. Clients write to a keyspace of each kind of replication all
+the time. Every acknowledged write must exist at the end, and the reads and writes of one key must be linearizable.
+Records are appended between restarts, and a Redis hash and keys with expiries change.
 """
 
+import argparse
 import base64
 import collections
+import contextlib
 import http.client
 import itertools
 import json
@@ -25,6 +22,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
@@ -32,9 +30,10 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 import harness
 from harness.api_clients import Client, key_path
 from harness.cluster import Cluster, wait_until
+from harness.history import History, Register
 from harness.ports import REDIS
 from harness.recorded_load import LoadClient, RecordedLoad
-from upgrades.upgrade_redis import PROGRAMS_VERSION, RedisKeys
+from upgrades.upgrade_redis import RedisKeys
 
 NODES = 3
 KEYSPACE = "/v1/keyspaces/default"
@@ -42,8 +41,6 @@ KEYSPACE = "/v1/keyspaces/default"
 CONTRACTS = {"paxos": {"replication": "paxos"}, "leaderless": {"replication": "leaderless", "read": "eventual"}}
 # The first cluster version with streams.
 STREAMS_VERSION = 4
-# The first cluster version whose nodes can change.
-TOPOLOGY_VERSION = 7
 # Number of writes that each keyspace must acknowledge after each restart.
 WRITES_PER_STEP = 10
 
@@ -105,26 +102,6 @@ def finalize(servers: Cluster, node: int) -> tuple[int, dict]:
     return status, json.loads(body)
 
 
-def refuses_streams(servers: Cluster, node: int) -> None:
-    """Checks that a node with the new release sends and logs nothing that the old release cannot decode."""
-    for method, path, body in [
-        ("PUT", "streams/events", None),
-        ("GET", "streams", None),
-        ("POST", "streams/events/records", "early"),
-        ("GET", "streams/events/records?read=eventual", None),
-        ("POST", "groups/readers/poll", json.dumps({"stream": "events", "member": "ann"})),
-        ("POST", "txn", json.dumps({"then": [{"append": {"stream": "events", "value": "early"}}]})),
-    ]:
-        said = json.loads(servers.ask(node, method, f"{KEYSPACE}/{path}", body)[2])
-        assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), (path, said)
-
-
-def refuses_changes_of_nodes(servers: Cluster, node: int) -> None:
-    """Checks that no topology is recorded while the old release may return."""
-    said = json.loads(servers.ask(node, "PATCH", f"/v1/nodes/{node}", json.dumps({"zone": "early"}))[2])
-    assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), said
-
-
 def renews_concurrent_leases(servers: Cluster, node: int) -> None:
     """Checks keep-alives that reach a node together. They share a request, of which an old leader renews one lease."""
     ttls = {}
@@ -141,17 +118,6 @@ def renews_concurrent_leases(servers: Cluster, node: int) -> None:
         said = json.load(connection.getresponse())
         assert (said.get("id"), said.get("remaining_ms")) == (lease, ttls[lease]), said
         connection.close()
-
-
-def restore_changes_nothing(servers: Cluster, version: int) -> None:
-    """Version 1 allows no restore, so `--replace` must not delete anything. The check of all writes follows later."""
-    if version > 1:
-        return
-    file, endpoint = os.path.join(servers.folder, "pending.qbk"), "http://{}:{}".format(*servers.http_address(0))
-    for arguments, code in [(["backup", file], 0), (["restore", file, "--replace"], 1)]:
-        ran = subprocess.run([servers.binary, *arguments, "--endpoints", endpoint], capture_output=True, text=True)
-        assert ran.returncode == code, ran
-    assert "nothing was changed" in ran.stderr and "quorate upgrade finalize" in ran.stderr, ran
 
 
 def create_stream(servers: Cluster, node: int) -> None:
@@ -175,11 +141,10 @@ def refuses_to_start(servers: Cluster, node: int, old: str, newest: int) -> None
         code = servers.processes[node].wait(30)
     except subprocess.TimeoutExpired:
         raise AssertionError("the old release keeps running in a cluster that was finalized") from None
-    # The old release names the cluster's version, unless it first reads newer data: the state file, a leaderless
-    # keyspace's log record, or an entry of a shard's clock, of idempotency keys or of a Redis program.
+    # The old release names the cluster's version, unless it first reads a newer entry or record.
     refusal = (
-        rf"cluster was upgraded.* cluster version {newest}|state.redb has format \d|kind of record is not one"
-        r"|kind 4[35] is not a command|command has unknown fields|a form that this build does not know"
+        rf"cluster was upgraded.* cluster version {newest}|kind of record is not one|kind \d+ is not a command"
+        r"|command has unknown fields|a form that this build does not know"
     )
     assert code != 0 and re.search(refusal, servers.last_words(node)), (code, servers.last_words(node))
 
@@ -223,70 +188,129 @@ def check_data(servers: Cluster, written: list[tuple[str, str]], records: list[b
     servers.wait_same_hash()
 
 
-def upgrade(options, scratch: str, dice: random.Random) -> str:
-    old, new = os.path.abspath(options.old), options.binary
-    with Cluster(old, scratch, apis=[REDIS]) as servers:
-        before = max(cluster_versions(servers))
+def use_register(register: Register, dice: random.Random) -> LoadClient:
+    while True:
+        yield register.operate("register", writes=dice.random() < 0.5)
+
+
+class LoadedCluster:
+    """A cluster of an earlier release, with its clients."""
+
+    def __init__(self, servers: Cluster, load: RecordedLoad) -> None:
+        self.servers, self.load, self.redis = servers, load, RedisKeys(servers)
+        self.records: list[bytes] = []
+
+    def switch(self, node: int, binary: str) -> None:
+        restart(self.servers, node, binary)
+        wait_for_writes(self.load)
+        self.redis.step(node)
+        self.redis.runs_programs()
+        append(self.servers, node, self.records)
+        renews_concurrent_leases(self.servers, node)
+
+    def newest_version(self) -> int:
+        """Waits until all nodes know that all run the new release."""
+        newest: int = upgrade_of(self.servers, 0)["members"][0]["newest_version"]
+        wait_until("all nodes know the new release of all", lambda: all_know(self.servers, newest))
+        return newest
+
+
+@contextlib.contextmanager
+def loaded(old: str, options: argparse.Namespace, folder: str, dice: random.Random) -> Iterator[LoadedCluster]:
+    """The block must end with a cluster of the new release, whose data and history are then checked."""
+    with Cluster(old, folder, apis=[REDIS]) as servers:
         create_keyspaces(servers)
-        redis = RedisKeys(servers)
-        records: list[bytes] = []
-        if before >= STREAMS_VERSION:
+        if max(cluster_versions(servers)) >= STREAMS_VERSION:
             create_stream(servers, 0)
-
-        def switch(node: int, binary: str) -> None:
-            restart(servers, node, binary)
+        history = History(os.path.join(folder, "history.jsonl"))
+        registers = [Register(history, node, Client(servers.http_address(node))) for node in range(NODES)]
+        with (
+            RecordedLoad(*(use_register(one, random.Random(dice.random())) for one in registers), pause_s=0.02),
+            RecordedLoad(write_keys(servers, random.Random(dice.random())), pause_s=0.005) as load,
+        ):
             wait_for_writes(load)
-            redis.step(node)
-            if before >= PROGRAMS_VERSION:
-                redis.runs_programs()
-            if before >= STREAMS_VERSION:
-                append(servers, node, records)
-
-        with RecordedLoad(write_keys(servers, random.Random(dice.random())), pause_s=0.005) as load:
-            wait_for_writes(load)
-            order = dice.sample(range(NODES), NODES)
-            for node in order:
-                switch(node, new)
-                if before < STREAMS_VERSION:
-                    refuses_streams(servers, node)
-                if before < TOPOLOGY_VERSION:
-                    refuses_changes_of_nodes(servers, node)
-                if before < PROGRAMS_VERSION:
-                    redis.refuses_pages(node)
-                renews_concurrent_leases(servers, node)
-            newest = upgrade_of(servers, 0)["members"][0]["newest_version"]
-            wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
-            assert cluster_versions(servers) == {before}
-            restore_changes_nothing(servers, before)
-
-            switch(order[0], old)
-            if newest > before:
-                finalize_waits_for(servers, order[0], order[1], before)
-            for node in order[1:]:
-                switch(node, old)
-            for node in order:
-                switch(node, new)
-            wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
-            redis.before_finalization(order[0])
-            if newest > before:
-                finalize_excludes(servers, order[0], old, newest)
-            # Not earlier: the old release may apply a stream's entry before the version, and stop with another error.
-            if before < STREAMS_VERSION:
-                create_stream(servers, order[0])
-            append(servers, order[0], records)
-            redis.after_finalization(order[0])
-
-        written, failures = load.details("written"), collections.Counter(load.details("failed"))
-        check_data(servers, written, records)
-        return (
-            f"from cluster version {before} to {newest}: all nodes have the {len(written)} acknowledged "
-            f"keys and {len(records)} records; failed writes: {dict(failures)}"
-        )
+            cluster = LoadedCluster(servers, load)
+            yield cluster
+            create_stream(servers, 0)
+            append(servers, 0, cluster.records)
+            cluster.redis.after_finalization(0)
+        check_data(servers, load.details("written"), cluster.records)
+    history.judge_with([options.binary, "check"])
 
 
-def arguments(parser) -> None:
-    parser.add_argument("--old", required=True, help="the binary of an earlier release")
+def finalize_everywhere(cluster: LoadedCluster) -> None:
+    newest = cluster.newest_version()
+    cluster.redis.before_finalization(0)
+    status, said = finalize(cluster.servers, 0)
+    assert status == 200, said
+    wait_until("every node has the new version", lambda: cluster_versions(cluster.servers) == {newest})
+
+
+def summary(cluster: LoadedCluster) -> str:
+    written, failures = cluster.load.details("written"), collections.Counter(cluster.load.details("failed"))
+    return f"all nodes have the {len(written)} acknowledged keys; failed writes: {dict(failures)}"
+
+
+def rolling(options: argparse.Namespace, folder: str, dice: random.Random) -> str:
+    """Upgrades the last release one node at a time, returns to it, and upgrades again. It then refuses to start."""
+    old, new, order = options.releases[-1], options.binary, dice.sample(range(NODES), NODES)
+    with loaded(old, options, folder, dice) as cluster:
+        servers = cluster.servers
+        (before,) = cluster_versions(servers)
+        for node in order:
+            cluster.switch(node, new)
+        newest = cluster.newest_version()
+        assert cluster_versions(servers) == {before}
+        cluster.switch(order[0], old)
+        finalize_waits_for(servers, order[0], order[1], before)
+        for node in order[1:]:
+            cluster.switch(node, old)
+        for node in order:
+            cluster.switch(node, new)
+        assert cluster.newest_version() == newest
+        cluster.redis.before_finalization(order[0])
+        finalize_excludes(servers, order[0], old, newest)
+    return summary(cluster)
+
+
+def unfinalized(options: argparse.Namespace, folder: str, dice: random.Random) -> str:
+    """The last release has taken over from its predecessor, and nobody has finalized that upgrade."""
+    older, old = options.releases[-2:]
+    with loaded(older, options, folder, dice) as cluster:
+        before = cluster_versions(cluster.servers)
+        for node in dice.sample(range(NODES), NODES):
+            cluster.switch(node, old)
+        assert cluster_versions(cluster.servers) == before
+        for node in dice.sample(range(NODES), NODES):
+            cluster.switch(node, options.binary)
+        finalize_everywhere(cluster)
+    return summary(cluster)
+
+
+def stopped(options: argparse.Namespace, folder: str, dice: random.Random) -> str:
+    """A new node beside an older release refuses unchanged. It starts once all nodes have stopped."""
+    for number, old in enumerate(options.releases[:-1]):
+        with loaded(old, options, os.path.join(folder, str(number)), dice) as cluster:
+            servers = cluster.servers
+            servers.kill(0)
+            servers.binary = options.binary
+            servers.exits_with(0, "0.7.0")
+            servers.binary = old
+            servers.start(0).wait_ready()
+            wait_for_writes(cluster.load)
+            servers.stop()
+            servers.binary = options.binary
+            servers.start().wait_ready()
+            wait_for_writes(cluster.load)
+            finalize_everywhere(cluster)
+    return f"the clusters of {len(options.releases) - 1} releases keep their acknowledged writes"
+
+
+def arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--releases", required=True, type=os.path.abspath, nargs="+", help="all releases, oldest first")
 
 
 if __name__ == "__main__":
-    harness.main("upgrade", __doc__, upgrade, arguments)
+    harness.main_of_parts(
+        "upgrade", __doc__, {part.__name__: part for part in (rolling, unfinalized, stopped)}, arguments
+    )

@@ -5,12 +5,9 @@ import json
 import struct
 from typing import Any
 
-from harness import resp
 from harness.api_clients import key_path
 from harness.cluster import Cluster, wait_until
 
-# The first cluster version with pages and deadlines.
-PROGRAMS_VERSION = 8
 HOUR_S = 3600
 
 
@@ -70,12 +67,6 @@ class RedisKeys:
     def request_pages(self, node: int) -> Any:
         body = json.dumps({"collections": "paged"})
         return json.loads(self.servers.ask(node, "PATCH", "/v1/keyspaces/default", body)[2])
-
-    def refuses_pages(self, node: int) -> None:
-        said = self.request_pages(node)
-        assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), said
-        reply = reply_to(self.servers, node, "RPUSH", "list", "early")
-        assert isinstance(reply, resp.Error) and "finalize" in reply, reply
 
     def before_finalization(self, node: int) -> None:
         self.expect(node, "OK", "SET", "brief", "x", "EX", 5)
