@@ -61,9 +61,9 @@ step_planted() {
     simulator test --no-fail-fast --test raft --test node --test leaderless --test cost --test formats -- planted noticed
 }
 
-step formats computes 30 "the state formats agree in 200 seeds, and no flipped bit of a store is an answer" simulator
+step formats computes 30 "the store agrees with its model in 200 seeds, and no flipped bit of a store is an answer" simulator
 step_formats() {
-    QUORATE_SEEDS=200 QUORATE_FLIP_EVERY=1 simulator test --test formats -- the_formats_agree a_flipped_bit
+    QUORATE_SEEDS=200 QUORATE_FLIP_EVERY=1 simulator test --test formats -- the_stores_agree a_flipped_bit
 }
 
 step instructions computes 60 "the instructions of each operation on three nodes stay within their budget" valgrind

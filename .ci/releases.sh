@@ -7,16 +7,16 @@ step_upgrade() {
     process upgrades/upgrade_queues --old "target/releases/quorate-${releases[-1]}"
 }
 
-step old_stores works 20 "the data of each release before 0.7.0 migrates to state format 5, under load and kills" release releases
+step old_stores works 20 "the data of each release before 0.7.0 is converted, with 30 kills" release releases
 step_old_stores() {
-    each migrate_store_of "${releases[@]:0:6}"
+    each convert_store_of "${releases[@]:0:6}"
 }
 
-migrate_store_of() {
+convert_store_of() {
     process upgrades/old_store --old "target/releases/quorate-$1"
 }
 
-step old_store_full_disk works 10 "a migration to state format 5 waits on a full disk" release releases mount
+step old_store_full_disk works 10 "the conversion of a store names the space that a full disk lacks" release releases mount
 step_old_store_full_disk() {
     process upgrades/old_store --old target/releases/quorate-6f5165ea --full-disk
     process upgrades/old_store --old target/releases/quorate-619eb0af --full-disk

@@ -116,9 +116,9 @@ step_overwrites() {
     process size/overwrites
 }
 
-step large_old_store works 30 "two million keys of release 0.5.0 migrate with their history" release releases
+step large_old_store works 30 "two million keys of release 0.5.0 are converted with their history" release releases
 step_large_old_store() {
-    process upgrades/old_store --old target/releases/quorate-6f5165ea --keys 2000000
+    process upgrades/old_store --old target/releases/quorate-6f5165ea --keys 2000000 --kills 5
 }
 
 step long_churn alone 40 "half an hour of the step churn" release kafka-libraries

@@ -100,7 +100,6 @@ fn range(keys: usize) -> KeyRange {
 fn filled() -> Store {
     let mut store =
         Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 128 << 20 }).expect("a new store");
-    store.allow_format(storage::Format::ValueFiles);
     for number in 0..KEYS {
         let (key, value) = (format!("k{number:06}").into_bytes(), vec![b'x'; VALUE_BYTES]);
         applied(&mut store, &Command::Put { key, value, expect: Expect::Anything, lease: None });

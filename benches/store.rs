@@ -1,5 +1,5 @@
-//! `cargo bench -p keyspace --bench store [LOAD]...`: one replica's CPU time in state formats 3 and 4, with the history
-//! at its limit. Each load runs in a process of its own, on files in the temporary directory. Prints a table.
+//! `cargo bench -p keyspace --bench store [LOAD]...`: one replica's CPU time with the history at its limit.
+//! Each load runs in a process of its own, on files in the temporary directory. Prints a table.
 //!
 //! Nothing is asserted about time. The limits are the defaults of a node. It needs Linux, and GNU's `find` and `dd`.
 
@@ -18,7 +18,7 @@ use std::{
 };
 
 use keyspace::{Command, Expect, KeyRange, Query, answer, apply, codec::encode_command, history};
-use storage::{DiskError, File, Files, Format, ReadRows, Store, StoreOptions};
+use storage::{DiskError, File, Files, ReadRows, Store, StoreOptions};
 use types::{GroupId, Limits, LogPosition};
 
 /// The name, the groups, the keys, the length of a value, and the revisions of the history in all groups.
@@ -39,36 +39,27 @@ fn main() {
     let names = Vec::from_iter(env::args().skip(1).filter(|argument| !argument.starts_with('-')));
     let mut loads =
         LOADS.into_iter().filter(|(name, ..)| names.is_empty() || names.iter().any(|own| own == name));
-    if let Ok(format) = env::var("STORE_FORMAT") {
-        return measure(
-            if format == "3" { Format::Levels } else { Format::ValueFiles },
-            loads.next().expect("a load"),
-        );
+    if env::var_os("STORE_MEASURES").is_some() {
+        return measure(loads.next().expect("a load"));
     }
-    println!("| load | measure | format 3 | format 5 | share |\n|---|---|---:|---:|---:|");
+    println!("| load | measure | figure |\n|---|---|---:|");
     for (name, ..) in loads {
-        let [old, new] = ["3", "4"].map(|format| {
-            let mut child = process::Command::new(env::current_exe().expect("this program"));
-            let output = child.arg(name).env("STORE_FORMAT", format).output().expect("it starts");
-            assert!(output.status.success(), "{}", output.stderr.escape_ascii());
-            String::from_utf8(output.stdout).expect("text")
-        });
-        for (old, new) in old.lines().zip(new.lines()) {
-            let [(what, old), (_, new)] = [old, new].map(|line| line.split_once(": ").expect("a figure"));
-            let [old, new] = [old, new].map(|figure| figure.parse::<f64>().expect("a number"));
-            println!("| {name} | {what} | {old:.2} | {new:.2} | {:.2} |", new / old);
+        let mut child = process::Command::new(env::current_exe().expect("this program"));
+        let output = child.arg(name).env("STORE_MEASURES", "1").output().expect("it starts");
+        assert!(output.status.success(), "{}", output.stderr.escape_ascii());
+        for line in String::from_utf8(output.stdout).expect("text").lines() {
+            let (what, figure) = line.split_once(": ").expect("a figure");
+            println!("| {name} | {what} | {:.2} |", figure.parse::<f64>().expect("a number"));
         }
     }
 }
 
-fn measure(format: Format, (name, groups, keys, value_bytes, revisions): (&str, u64, u64, usize, u64)) {
+fn measure((name, groups, keys, value_bytes, revisions): (&str, u64, u64, usize, u64)) {
     let path = env::temp_dir().join(format!("quorate-store-{}", process::id()));
     fs::create_dir(&path).expect("a new directory");
     let open = |cache_bytes| {
         let files = Arc::new(Directory(path.clone()));
-        let mut store = Store::open(files, StoreOptions { cache_bytes }).expect("the store opens");
-        store.allow_format(format);
-        store
+        Store::open(files, StoreOptions { cache_bytes }).expect("the store opens")
     };
     let cache_bytes = Limits::default().store_cache_bytes;
     let mut store = open(cache_bytes);

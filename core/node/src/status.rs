@@ -199,9 +199,9 @@ pub struct GroupStatus {
     pub keys: u64,
     /// Bytes of live keys and values.
     pub bytes: u64,
-    /// Bytes of the records of streams; `None` if the state file does not record their size.
+    /// Bytes of the records of streams.
     #[serde(skip)]
-    pub stream_bytes: Option<u64>,
+    pub stream_bytes: u64,
     /// Most bytes that the keyspace's contract allows, according to this node's version of the contract.
     pub quota_bytes: Option<u64>,
     /// The use of the disk quota, if the contract has one.

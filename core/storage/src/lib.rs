@@ -33,8 +33,8 @@ pub use records::RecordError;
 pub use rows::{GroupState, ReadRows, Row, RowMeta, WriteRows};
 pub use snapshot::{SnapshotPiece, SnapshotReader};
 pub use store::{
-    Checkpoint, CheckpointDone, CheckpointJob, DiskRoom, DiskUsage, Format, InstallDone, InstallJob,
-    LentRows, Migration, ReclaimDone, ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, ShrinkResult,
+    Checkpoint, CheckpointDone, CheckpointJob, DiskRoom, DiskUsage, InstallDone, InstallJob, LentRows,
+    OldStore, ReclaimDone, ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, ShrinkResult,
     SpaceShortage, StagedSnapshot, Store, StoreOptions, deletion_bytes,
 };
 pub use wal::{AppendError, OpenError, RecoveredGroup, RecoveredWal, TornTail, Wal, WalOptions, WalStats};
@@ -65,6 +65,21 @@ pub enum StoreError {
         found: u32,
         /// The newest format that this build reads.
         supported: u32,
+    },
+    /// An earlier release wrote the store, and [`OldStore`] has not converted it yet. Nothing was changed.
+    #[error("state store: {STATE_FILE} has the format of an earlier release")]
+    OldFormat,
+    /// The disk has no room for the converted store beside the old one. Nothing was changed.
+    #[error(
+        "state store: its conversion to the current format needs {} MiB of free space, and the disk has {} MiB",
+        .required_bytes.div_ceil(1 << 20),
+        .free_bytes >> 20
+    )]
+    NoRoomToConvert {
+        /// Free space that the conversion needs, in bytes.
+        required_bytes: u64,
+        /// Free space of the disk, in bytes.
+        free_bytes: u64,
     },
     /// A peer's snapshot is malformed, or not the expected one. This is not final: the group's rows are untouched.
     /// The received part must be discarded, and the snapshot requested again.

@@ -20,7 +20,6 @@ use crate::{
     store::{
         engine::corrupt,
         format::{STATE_BYTES, array, decode_state, encode_state, u64_at},
-        old::ReadAhead,
         range::ViewRange,
         verify::GroupSum,
         view::View,
@@ -55,7 +54,7 @@ pub struct SnapshotPiece {
 /// and its segment files while the reader exists.
 pub struct SnapshotReader {
     /// `None` after the last piece.
-    rows: Option<(ViewRange, ReadAhead, Arc<View>)>,
+    rows: Option<(ViewRange, Arc<View>)>,
     segments: Arc<SegmentFiles>,
     /// The segment files of the rows so far.
     files: BTreeSet<u64>,
@@ -81,7 +80,7 @@ impl SnapshotReader {
             chunk_bytes,
             state: view.state(group).unwrap_or_default(),
             _pin: segments.pin(group, view.clone()),
-            rows: Some((view.range(group, &[], None)?, ReadAhead::default(), view)),
+            rows: Some((view.range(group, &[], None)?, view)),
             segments: segments.clone(),
             files: BTreeSet::new(),
             sum: GroupSum::default(),
@@ -106,7 +105,7 @@ impl SnapshotReader {
     /// [`StoreError::Corrupt`] also if the rows do not match the group's state, so a damaged checkpoint is never
     /// sent completely.
     pub fn next_chunk(&mut self) -> Result<Option<SnapshotPiece>, StoreError> {
-        let Some((range, ahead, view)) = &mut self.rows else { return Ok(None) };
+        let Some((range, view)) = &mut self.rows else { return Ok(None) };
         let mut payload = Vec::with_capacity(self.chunk_bytes + 4096);
         let mut flags = 0;
         if self.pieces == 0 {
@@ -120,7 +119,7 @@ impl SnapshotReader {
                 flags |= FLAG_LAST;
                 break;
             };
-            let row = ahead.row(view, self.group, &at)?;
+            let row = view.row_at(self.group, &at)?;
             self.files.extend(Block::of_row(at.key(), &row.value).map(|(block, _)| block.file));
             self.sum.add(at.key(), &RowMeta::of(&row));
             encode_row(&mut payload, at.key(), &row);

@@ -40,10 +40,7 @@ pub struct WireStorage {
     /// The result of [`encode_replicas`]. If it is absent, the receiver keeps the previous list.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub replicas: Option<Bytes>,
-    /// Usable free pages in the state file. Release 0.4.0 ignores this field and the later ones, and sends none.
-    #[prost(uint64, tag = "4")]
-    pub free_pages_bytes: u64,
-    /// The free space that writes need.
+    /// The free space that writes need. Tag 4 is retired.
     #[prost(uint64, tag = "5")]
     pub required_bytes: u64,
     /// Whether appends to streams lack space.

@@ -82,34 +82,15 @@ pub(super) fn in_body(status: DiskStatus) -> api::DiskStatus {
 }
 
 /// The disk's content as a field of a body.
-pub(super) fn usage(disk: &DiskStatus) -> Option<api::DiskUsage> {
-    disk.usage.map(|usage| api::DiskUsage {
+pub(super) fn usage(disk: &DiskStatus) -> api::DiskUsage {
+    let usage = disk.usage;
+    api::DiskUsage {
         data_bytes: usage.data_bytes,
         history_bytes: usage.history_bytes,
         streams_bytes: usage.streams_bytes(),
         idempotency_bytes: usage.idempotency_bytes,
         free_pages_bytes: disk.occupied_bytes.saturating_sub(usage.state_file_bytes()),
-    })
-}
-
-/// The progress of the store's migration. A small store is copied before anybody could read about it.
-pub(super) fn migration(disk: &DiskStatus) -> Option<String> {
-    let migration = disk.migration.filter(|migration| migration.left_bytes >= MIB)?;
-    let required_bytes = disk.required_bytes + migration.start_bytes.unwrap_or(0);
-    let next = match disk.free_bytes {
-        Some(free_bytes) if free_bytes < required_bytes => {
-            format!(
-                "free disk space on this node, since it may wait until {} MiB are free",
-                required_bytes.div_ceil(MIB)
-            )
-        }
-        _ => "all shards are served meanwhile, and no action is needed".to_owned(),
-    };
-    let percent = migration.percent;
-    Some(match migration.format as u32 {
-        4 => format!("the migration to state format 4 has copied {percent} % of the rows; {next}"),
-        format => format!("the migration to state format {format} has done {percent} % of its work; {next}"),
-    })
+    }
 }
 
 /// The warning of a node that cannot catch up, although it may have room for puts.
@@ -154,9 +135,6 @@ pub(super) fn warning(disk: &DiskStatus) -> Option<String> {
     };
     let appends = disk.append_required_bytes.div_ceil(MIB);
     let needs = match disk.room {
-        SpaceLevel::Everything if free_bytes < disk.required_bytes => {
-            format!("appends need {appends} MiB, puts use free pages")
-        }
         SpaceLevel::Everything => format!("appends need {appends} MiB, puts need {required} MiB"),
         _ => format!("puts need {required} MiB"),
     };
@@ -179,21 +157,16 @@ mod tests {
             waste_bytes: 0,
             kept_bytes: 0,
             snapshot_lacks_bytes: None,
-            migration: None,
-            usage: None,
+            usage: Default::default(),
             shrink_lacks_bytes: None,
         }
     }
 
     #[test]
     fn holes_are_no_free_pages() {
-        let sparse = DiskStatus {
-            state_file_bytes: 9 * MIB,
-            occupied_bytes: MIB,
-            usage: Some(Default::default()),
-            ..status(0, SpaceLevel::Nothing)
-        };
-        assert_eq!(usage(&sparse).unwrap().free_pages_bytes, MIB);
+        let sparse =
+            DiskStatus { state_file_bytes: 9 * MIB, occupied_bytes: MIB, ..status(0, SpaceLevel::Nothing) };
+        assert_eq!(usage(&sparse).free_pages_bytes, MIB);
     }
 
     #[test]
@@ -214,10 +187,6 @@ mod tests {
             warning(&status(511, SpaceLevel::Everything)).unwrap(),
             "the disk is filling up: puts are accepted, but appends to streams are refused (511 MiB free, appends need \
              512 MiB, puts need 128 MiB)"
-        );
-        let on_pages = DiskStatus { free_pages_bytes: 200 * MIB, ..status(109, SpaceLevel::Everything) };
-        assert!(
-            warning(&on_pages).unwrap().contains("(109 MiB free, appends need 512 MiB, puts use free pages)")
         );
         let short = DiskStatus { shrink_lacks_bytes: Some(200 * MIB), ..status(60, SpaceLevel::Freeing) };
         assert_eq!(

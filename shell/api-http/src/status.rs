@@ -67,7 +67,7 @@ fn leaders_of(status: &NodeStatus, keyspace: &str) -> Vec<Option<u64>> {
 /// `GET /v1/status`.
 async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let status = state.node()?.status().await?;
-    let (disk_usage, waste_bytes) = (disk_space::usage(&status.disk), Some(status.disk.waste_bytes));
+    let (disk_usage, waste_bytes) = (Some(disk_space::usage(&status.disk)), Some(status.disk.waste_bytes));
     let view = state.view()?;
     let data_nodes = nodes::data_nodes(&view.topology().borrow());
     let is_data = data_nodes.contains(&status.node.0);
@@ -145,7 +145,6 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(placer::warnings(state, &status));
     warnings.extend(status.idempotency.iter().filter_map(idempotency::short_window));
     warnings.extend(status.scrub.warning());
-    warnings.extend(disk_space::migration(&status.disk));
     warnings.extend(disk_space::snapshot_warning(&status.disk));
     warnings.extend(status.groups.iter().filter_map(disk_space::quota_warning));
     let NodeStatus {

@@ -1,4 +1,6 @@
-//! `quorate upgrade`: shows the cluster's version, and finalizes an upgrade.
+//! `quorate upgrade`: shows the cluster's version, finalizes an upgrade, and converts an old store.
+
+use std::path::Path;
 
 use cli_support::upgrade::ask;
 use comfy_table::{Table, presets};
@@ -8,6 +10,7 @@ use crate::{
     args::UpgradeCommand,
     failure::Failure,
     output::{cell, readable_seconds, say_result},
+    recover::on_directory,
 };
 
 /// Runs `quorate upgrade`.
@@ -26,8 +29,23 @@ pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
             ask(&args.connection.client()?, call).await?
         }
         UpgradeCommand::Finalize(args) => ask(&args.connection.client()?, Client::finalize_upgrade).await?,
+        UpgradeCommand::Convert { data_dir } => return convert(data_dir, json),
     };
     say_result!(json, changed.json(), "{}", summary(&changed.upgrade));
+    Ok(())
+}
+
+fn convert(data_dir: &Path, json: bool) -> Result<(), Failure> {
+    let converted = on_directory(data_dir, ("converting", "percent"), json, |progress| {
+        offline::convert(data_dir, &mut |done| progress(offline::Progress { done, groups: 100 }))
+    })?;
+    let effect = if converted { "is converted" } else { "needs no conversion" };
+    say_result!(
+        json,
+        serde_json::json!({ "converted": converted }),
+        "the store in {} {effect}",
+        data_dir.display()
+    );
     Ok(())
 }
 

@@ -102,7 +102,7 @@ fn load_unchanged(path: &Path) -> Result<StoppedNode, OfflineError> {
     let files = OverlayFiles::new(Arc::new(ReadOnlyDir::open(path)?)).map_err(unreadable)?;
     // The next step of these errors would be that of a recovery.
     load(Arc::new(files)).map_err(|error| match error {
-        OfflineError::NotDataDir | OfflineError::NoMembers => error,
+        OfflineError::NotDataDir | OfflineError::NoMembers | OfflineError::OldFormat => error,
         error => unreadable(error),
     })
 }

@@ -7,10 +7,10 @@ mod plan_file;
 use std::{path::Path, sync::Arc};
 
 use host::disk::{DataDir, DataDirError, RECOVERY_FILE, requests};
-use node::recovery::{self, StoppedNode};
+use node::recovery::{self, Conversion, StoppedNode};
 use storage::{
-    Files, Identity, IdentityError, OwnDisk, OwnDiskError, PeerRecords, RecordError, Store, StoreOptions,
-    identity::IDENTITY_FILE, wal,
+    Files, Identity, IdentityError, OldStore, OwnDisk, OwnDiskError, PeerRecords, RecordError, Store,
+    StoreError, StoreOptions, identity::IDENTITY_FILE, wal,
 };
 use types::Limits;
 
@@ -30,6 +30,12 @@ pub enum OfflineError {
     /// The directory was last used by release 0.1.0, which records neither the members nor its starts.
     #[error("the directory does not record the cluster's members")]
     NoMembers,
+    /// An earlier release wrote the store.
+    #[error("the directory has the store of an earlier release")]
+    OldFormat,
+    /// The store was not converted, and is unchanged.
+    #[error("{0}")]
+    Unconverted(node::Fatal),
     /// The directory is in use, or cannot be opened.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
@@ -77,7 +83,12 @@ impl OfflineError {
             OfflineError::NoMembers => {
                 Some("start the node once with this release, stop it, and inspect it again")
             }
-            OfflineError::PlanFile(_) => Some("free some space or repair the disk, and repeat the command"),
+            OfflineError::OldFormat => Some(
+                "use that release, or run `quorate upgrade convert --data-dir DIR` first, on the directory or on a copy",
+            ),
+            OfflineError::PlanFile(_) | OfflineError::Unconverted(_) => {
+                Some("free some space or repair the disk, and repeat the command")
+            }
             OfflineError::DataDir(_) | OfflineError::Stopped => None,
             OfflineError::Unreadable(_) | OfflineError::NoCopy { .. } => {
                 Some("use the data directory of another node")
@@ -139,6 +150,24 @@ pub fn apply_locked(
     plan_file::keep_while(data_dir.files().path(), plan, || recovery::apply(node, plan, progress))
 }
 
+/// Converts the store of an earlier release. Returns whether there was one. The call can be repeated after any error.
+///
+/// # Errors
+/// See [`OfflineError`].
+pub fn convert(path: &Path, progress: &mut dyn FnMut(u64)) -> Result<bool, OfflineError> {
+    let data_dir = lock(path)?;
+    let files: Arc<dyn Files> = data_dir.files();
+    let (identity, own, records) = read_records(&*files)?;
+    let unconverted = |error: StoreError| OfflineError::Unconverted(error.into());
+    let Some(store) = OldStore::open(files.clone(), store_options()).map_err(unconverted)? else {
+        return Ok(false);
+    };
+    let conversion =
+        Conversion::of(store, &wal::read(&*files, &identity)?, identity.node, own.founders(&records));
+    conversion.map_err(OfflineError::Unconverted)?.run(progress).map_err(unconverted)?;
+    Ok(true)
+}
+
 fn lock(path: &Path) -> Result<DataDir, OfflineError> {
     // Locking would create a directory that does not exist.
     check_path(path)?;
@@ -152,18 +181,28 @@ fn check_path(path: &Path) -> Result<(), OfflineError> {
     }
 }
 
+fn store_options() -> StoreOptions {
+    StoreOptions { cache_bytes: Limits::default().store_cache_bytes }
+}
+
+fn read_records(files: &dyn Files) -> Result<(Identity, OwnDisk, PeerRecords), OfflineError> {
+    let identity = Identity::load(files)?.ok_or(OfflineError::NotDataDir)?;
+    let own = OwnDisk::load(files)?.ok_or(OfflineError::NoMembers)?;
+    Ok((identity, own, PeerRecords::load(files)?.unwrap_or_default()))
+}
+
 fn load(files: Arc<dyn Files>) -> Result<StoppedNode, OfflineError> {
-    let identity = Identity::load(&*files)?.ok_or(OfflineError::NotDataDir)?;
-    let own = OwnDisk::load(&*files)?.ok_or(OfflineError::NoMembers)?;
-    let records = PeerRecords::load(&*files)?.unwrap_or_default();
-    let options = StoreOptions { cache_bytes: Limits::default().store_cache_bytes };
+    let (identity, own, records) = read_records(&*files)?;
     Ok(StoppedNode {
         identity,
         replica: own.replica(identity.node, &records),
         founders: own.founders(&records).to_vec(),
         start: own.starts.last(),
         log: wal::read(&*files, &identity)?,
-        store: Store::open(files, options).map_err(RecoveryError::from)?,
+        store: Store::open(files, store_options()).map_err(|error| match error {
+            StoreError::OldFormat => OfflineError::OldFormat,
+            error => RecoveryError::from(error).into(),
+        })?,
     })
 }
 

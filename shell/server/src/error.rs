@@ -53,6 +53,16 @@ pub enum ServerError {
         /// The reason.
         source: StoreError,
     },
+    /// The conversion of the store would end the way back that an operator holds open.
+    #[error(
+        "{data_dir}: the upgrade is held, but this release must convert the store, and releases before 0.7.0 cannot \
+         start afterwards; nothing was changed; finalize the upgrade to 0.7.0 with that release and `quorate upgrade \
+         finalize`, or give up the way back with `quorate upgrade convert --data-dir {data_dir}`"
+    )]
+    Held {
+        /// The directory.
+        data_dir: String,
+    },
     /// The log and the state store do not match.
     #[error("{data_dir}: {source}")]
     Recover {
@@ -122,10 +132,15 @@ impl ServerError {
             ServerError::Log { source, .. } => !matches!(source, OpenError::Disk(_)),
             ServerError::Store { source, .. }
             | ServerError::Recover { source: node::Fatal::Store(source), .. } => {
-                !matches!(source, StoreError::Disk(_))
+                !matches!(source, StoreError::Disk(_) | StoreError::NoRoomToConvert { .. })
             }
             ServerError::Address { source, .. } => source.kind() == io::ErrorKind::InvalidInput,
-            ServerError::Recover { .. } | ServerError::Rejected(_) | ServerError::Left(_) => true,
+            // The peer may be the next one that is upgraded.
+            ServerError::Rejected(node::Mismatch::BelowFloor { .. }) => false,
+            ServerError::Held { .. }
+            | ServerError::Recover { .. }
+            | ServerError::Rejected(_)
+            | ServerError::Left(_) => true,
             ServerError::Closure { source, .. } => source.kind() == io::ErrorKind::InvalidData,
             ServerError::DataDir(_)
             | ServerError::Restart
@@ -157,6 +172,7 @@ fn store_next_step(error: &StoreError) -> String {
         StoreError::UnsupportedFormat { .. } => {
             "a later release wrote the file: start that release again".into()
         }
+        StoreError::NoRoomToConvert { .. } => "free that space, or start the earlier release again".into(),
         _ => format!("restore the file, or {REPLACE_THE_DISK}"),
     }
 }

@@ -3,6 +3,7 @@
 //! [`run`] starts a server with a [`ServerConfig`].
 
 mod allocator;
+mod convert;
 pub mod error;
 pub mod log;
 mod log_targets;

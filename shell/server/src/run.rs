@@ -26,7 +26,7 @@ use host::{
     run::{Clock, Host, HostOptions, PeerNetwork, RecoveredNode, SurvivorLinks, guard},
     tls::PeerTls,
 };
-use storage::{Identity, OwnDisk, PeerRecords};
+use storage::{Identity, OwnDisk, PeerRecords, StoreError};
 use tokio::task::JoinSet;
 use types::{ClusterId, NodeId};
 use wire::joining::InvitationClaim;
@@ -34,6 +34,7 @@ use wire::joining::InvitationClaim;
 use crate::{
     allocator,
     config::{ConfigError, SecretsFile, ServerConfig},
+    convert::convert,
     error::ServerError,
     mistyped::check_data_dir,
     ports::{Ports, resolve},
@@ -182,11 +183,16 @@ async fn serve(
         apis.push(server);
     }
 
-    let recovered = {
-        let (config, files, channels) = (config.clone(), data_dir.files(), channels.clone());
-        spawn_blocking(move || guard("recovery", || recover(&config, files, clock, claim, channels)))
+    let recovered = loop {
+        let (own, files, channels) = (config.clone(), data_dir.files(), channels.clone());
+        let opened =
+            spawn_blocking(move || guard("recovery", || recover(&own, files, clock, claim, channels)));
+        match opened.await.expect("recovery does not panic, it ends the process") {
+            Err(ServerError::Store { source: StoreError::OldFormat, .. }) => {}
+            opened => break opened?,
+        }
+        convert(&config, data_dir.files(), tls.as_ref()).await?;
     };
-    let recovered = recovered.await.expect("recovery does not panic, it ends the process")?;
     let peer_address =
         config.peer_address().map(str::to_owned).or_else(|| recorded_peer_address(&config, &recovered));
     let sentinel_port = match redis.zip(config.redis.as_ref()) {

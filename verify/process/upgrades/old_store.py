@@ -1,20 +1,19 @@
 #!/usr/bin/env python3
-"""Fills a node of an earlier release, and migrates its store beside a writer. The node is killed meanwhile.
+"""Fills a node of an earlier release, and starts this release on it. The node is killed 30 times in the conversion.
 
 The rows must match the state hash that the earlier release began, and keys keep their present and earlier values.
-With `--full-disk`, another program takes the disk's space before the migration, and again in its middle. That needs
-root, for `mount`.
+With `--full-disk`, another program has taken the disk's space instead. That needs root, for `mount`.
 """
 
 import argparse
 import contextlib
-import itertools
 import json
 import os
 import re
-import signal
+import shutil
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
@@ -23,12 +22,11 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 import harness
 from harness.api_clients import Client, key_path
 from harness.cluster import Cluster, wait_until
-from harness.recorded_load import LoadClient, RecordedLoad
 from storage.disk_space import Disks
-from upgrades.upgrade import finalize, restart
 
 KEYS_PER_REQUEST = 100
-# The size of a step follows the memtable. Up to the default size, this gives a migration dozens of steps.
+KILLS_PER_START = 5
+# A small memtable gives a small store the structure of a large one.
 OVERLAY_BYTES_PER_KEY, OVERLAY_BYTES_MAX = 40, 32 << 20
 
 
@@ -46,26 +44,10 @@ def fill(servers: Cluster, keys: int, version: int) -> None:
 
     with contextlib.closing(Client(servers.http_address(), 60)) as client:
         for first in range(0, keys, KEYS_PER_REQUEST):
-            numbers = range(first, min(first + KEYS_PER_REQUEST, keys))
+            # Scattered keys enter the levels of format 3.
+            numbers = range(first // KEYS_PER_REQUEST, keys, keys // KEYS_PER_REQUEST)
             body = json.dumps({"then": [{"put": {"key": f"key-{at}", "value": value(at, version)}} for at in numbers]})
             wait_until("the keys are written", lambda: is_applied(body), 120)
-
-
-def warnings(servers: Cluster) -> str:
-    return " ".join(servers.admin("GET", "/v1/status")["warnings"])
-
-
-def copied_percent(servers: Cluster) -> int:
-    found = re.search(r"state format \d has (?:copied|done) (\d+) %", warnings(servers))
-    return int(found[1]) if found else 100
-
-
-def wait_for_middle(servers: Cluster) -> int:
-    return wait_until("a part of the data is copied", lambda: copied_percent(servers) % 100, 120, 0.005)
-
-
-def has_value_files(servers: Cluster) -> bool:
-    return any(servers.data_dir().glob("run-*.values"))
 
 
 def verify(servers: Cluster, keys: int, revision: int, dice: Random) -> None:
@@ -77,29 +59,67 @@ def verify(servers: Cluster, keys: int, revision: int, dice: Random) -> None:
             assert servers.ask(0, "GET", key_path(f"key-{number}") + query)[2] == value(number, version).encode()
 
 
-def write(servers: Cluster) -> LoadClient:
-    """The detail is the put's time in seconds."""
-    for number in itertools.count():
-        began = time.monotonic()
-        status = servers.ask(0, "PUT", key_path(f"new-{number}"), b"x")[0]
-        yield "written" if status in (200, 201) else "failed", time.monotonic() - began
+def start_until(servers: Cluster, words: str) -> None:
+    """Starts the node, and waits for a line of its log."""
+    before = servers.log(0).count(words)
+    servers.start(0)
+    wait_until(f"the log has {words!r}", lambda: servers.log(0).count(words) > before, 900, 0.005)
 
 
-def finalize_without_room(servers: Cluster, disks: Disks) -> None:
-    """Leaves room for puts, but not for the copy. The node must keep its format, and name the space that it lacks."""
+def old_release_starts(servers: Cluster, old: str) -> None:
+    new, servers.binary = servers.binary, old
+    servers.start(0).wait_ready(seconds=300)
+    assert servers.ask(0, "GET", key_path("key-0"))[2] == value(0, 2).encode()
+    servers.stop()
+    servers.binary = new
+
+
+def convert_without_room(servers: Cluster, disks: Disks, old: str) -> str:
+    """The node must refuse, and name a space that suffices."""
     filler = disks.fill(0)
-    required_bytes = servers.admin("GET", "/v1/status")["disk"]["required_bytes"]
-    # A node that has rejected puts needs a further sixteenth before it accepts them again.
-    os.truncate(filler, os.path.getsize(filler) - required_bytes * 11 // 10)
-    wait_until("a put is accepted", lambda: servers.put(0, "short", b"x")[0] in (200, 201))
-    assert finalize(servers, 0)[0] == 200
-    wait_until("the node asks for space", lambda: "done 0 % of its work; free disk space" in warnings(servers))
-    assert servers.put(0, "short", b"y")[0] == 200 and servers.ask_json(0, "/v1/keyspaces/default/hash?verify=true", 60)
-    assert not has_value_files(servers), "the migration has begun without room"
+    os.truncate(filler, os.path.getsize(filler) - (20 << 20))
+    assert servers.start(0).processes[0].wait(120) != 0
+    found = re.search(r"needs (\d+) MiB of free space, and the disk has (\d+) MiB", servers.last_words(0))
+    assert found, servers.last_words(0)
     os.remove(filler)
+    old_release_starts(servers, old)
+    filler = disks.fill(0)
+    # The start has taken a part of the 20 MiB.
+    os.truncate(filler, os.path.getsize(filler) - ((int(found[1]) + 20 - int(found[2]) + 2) << 20))
+    start_until(servers, "the store is converted")
+    os.remove(filler)
+    return f"the conversion has asked for {found[1]} MiB"
+
+
+def convert_with_kills(servers: Cluster, options: argparse.Namespace, check: Callable[[], None], dice: Random) -> str:
+    start_until(servers, "percent")
+    assert servers.ask(0, "GET", "/healthz")[0] == 200
+    servers.kill(0)
+    old_release_starts(servers, os.path.abspath(options.old))
+    original = shutil.copytree(servers.data_dir(), Path(servers.folder, "original"))
+    start_until(servers, "converting the store of")
+    began = time.monotonic()
+    wait_until("the conversion ends", lambda: "the store is converted" in servers.log(0), 900, 0.005)
+    took_s = time.monotonic() - began
+    peak = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{servers.pids[0]}/status").read_text())
+    for _ in range(options.kills // KILLS_PER_START):
+        check()
+        servers.stop()
+        shutil.rmtree(servers.data_dir())
+        shutil.copytree(original, servers.data_dir())
+        # The last kill may come after the commit.
+        for part in sorted(dice.uniform(0, 1.1) for _ in range(KILLS_PER_START)):
+            servers.start(0)
+            time.sleep(part * took_s)
+            servers.kill(0)
+        servers.start(0)
+    return f"converted in {took_s:.1f} s with {int(peak[0]) >> 10} MiB of memory; {options.kills} kills"
 
 
 def old_store(options: argparse.Namespace, scratch: str, dice: Random) -> str:
+    def check() -> None:
+        verify(servers.wait_ready(seconds=900), keys, revision, dice)
+
     keys, old = options.keys, os.path.abspath(options.old)
     settings = f"limits.overlay_bytes = {min(keys * OVERLAY_BYTES_PER_KEY, OVERLAY_BYTES_MAX)}"
     with contextlib.ExitStack() as stack:
@@ -109,40 +129,21 @@ def old_store(options: argparse.Namespace, scratch: str, dice: Random) -> str:
         fill(servers, keys, 1)
         revision = json.loads(servers.ask(0, "PUT", key_path("mark"), b"x")[2])["revision"]
         fill(servers, keys // 2, 2)
-        restart(servers, 0, options.binary)
-        assert not has_value_files(servers), "the old release could not return"
+        servers.stop()
+        servers.binary = options.binary
         if options.full_disk:
-            finalize_without_room(servers, disks)
+            result = convert_without_room(servers, disks, old)
         else:
-            assert finalize(servers, 0)[0] == 200
-        began, killed_at = time.monotonic(), wait_for_middle(servers)
-        if options.full_disk:
-            # The pause keeps the migration from ending first. A step that has checked the space may then fail.
-            servers.signal(0, signal.SIGSTOP)
-            filler = disks.fill(0)
-            servers.signal(0, signal.SIGCONT)
-            wait_until("the node notices", lambda: "the disk is full" in warnings(servers))
-            verify(servers, keys, revision, dice)
-        servers.kill(0)
-        servers.start(0).wait_ready()
-        if options.full_disk:
-            verify(servers, keys, revision, dice)
-            assert copied_percent(servers) < 100, "the migration has ended before the disk was full"
-            os.remove(filler)
-            wait_until("a put is accepted", lambda: servers.put(0, "short", b"z")[0] == 200)
-        with RecordedLoad(write(servers), pause_s=0.01) as load:
-            wait_until("all rows are copied", lambda: load.details("written") and copied_percent(servers) == 100, 900)
-        took_s = time.monotonic() - began
-        assert not load.details("failed") and has_value_files(servers)
-        verify(servers, keys, revision, dice)
-        slowest_ms = 1_000 * max(load.details("written"))
-        return f"{keys} keys in {took_s:.0f} s, with a kill at {killed_at} %; the slowest put took {slowest_ms:.0f} ms"
+            result = convert_with_kills(servers, options, check, dice)
+        check()
+        return f"{keys} keys: {result}"
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--old", required=True, help="the binary of an earlier release")
-    parser.add_argument("--keys", type=int, default=100_000, help="number of keys; half are replaced [100000]")
-    parser.add_argument("--full-disk", action="store_true", help="fill the disk before and during the migration")
+    parser.add_argument("--keys", type=int, default=100_000, help="a multiple of 200; half are replaced [100000]")
+    parser.add_argument("--full-disk", action="store_true", help="fill the disk before the conversion")
+    parser.add_argument("--kills", type=int, default=30, help="number of kills in conversions [30]")
 
 
 if __name__ == "__main__":

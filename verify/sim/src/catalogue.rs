@@ -81,9 +81,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::KeysEvictedByCount => Outcomes("key_flood"),
         Planted::RunUnsynced => Breach(Promise::Crash, "scattered_keys"),
         Planted::MergeDropsDeletion => Outcomes("scattered_keys"),
-        Planted::LevelHidesNewerRow
-        | Planted::LevelDropsDeletion
-        | Planted::MergeRemovesReadFile
+        Planted::MergeRemovesReadFile
         | Planted::BoundaryIgnoresKey
         | Planted::DeletionCopiesValues
         | Planted::MissingRunIsEmpty

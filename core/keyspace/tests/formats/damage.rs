@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyspace::codec::encode_command;
-use storage::{DiskRoom, Files, Format, MemFiles, ReadRows, STATE_FILE, StoreError, scrub::Scrubber};
+use storage::{DiskRoom, Files, MemFiles, ReadRows, STATE_FILE, StoreError, scrub::Scrubber};
 use types::{Limits, LogPosition, Now};
 
 use crate::replica::{Dice, GROUP, Replica, all_rows, delete, key, put};
@@ -11,8 +11,8 @@ use crate::replica::{Dice, GROUP, Replica, all_rows, delete, key, put};
 const EMBEDDED: &[u8] = b"a value in an embedded run";
 
 /// A store with files, embedded runs, deletions, values with places, and versions that keep a file.
-fn small_store(format: Format) -> Replica {
-    let mut replica = Replica::new(format, 4 * 1024);
+fn small_store() -> Replica {
+    let mut replica = Replica::new(4 * 1024);
     replica.files.set_capacity(Some(1 << 40));
     replica.store.set_room(DiskRoom { for_puts: 1 << 50, ..DiskRoom::default() });
     for (number, bytes) in [
@@ -70,8 +70,8 @@ fn compare(damaged: &Replica, intact: &Replica) -> Vec<StoreError> {
 }
 
 /// Flips a bit in every `stride`th byte. It skips long stretches of zeros, which are the unused parts of pages.
-pub fn flip_bits(format: Format, stride: usize) {
-    let (intact, mut dice, mut found) = (small_store(format), Dice(1), 0);
+pub fn flip_bits(stride: usize) {
+    let (intact, mut dice, mut found) = (small_store(), Dice(1), 0);
     let mut later = intact.copy(|_| ()).unwrap();
     rewrite(&mut later).unwrap();
     for name in intact.files.list().unwrap() {
@@ -108,7 +108,7 @@ pub fn flip_bits(format: Format, stride: usize) {
 #[test]
 fn a_flipped_bit_is_never_an_answer() {
     let stride = std::env::var("QUORATE_FLIP_EVERY").map_or(61, |bytes| bytes.parse().unwrap());
-    [Format::Sorted, Format::ValueFiles].into_iter().for_each(|format| flip_bits(format, stride));
+    flip_bits(stride);
 }
 
 /// Flips the last bit of every copy of some bytes in the state file.
@@ -132,7 +132,7 @@ fn scrub(replica: &Replica) -> BTreeSet<String> {
 
 #[test]
 fn the_scrub_names_each_damaged_file() {
-    let intact = small_store(Format::ValueFiles);
+    let intact = small_store();
     assert_eq!(scrub(&intact.copy(|_| ()).unwrap()), BTreeSet::new());
     for name in intact.run_files() {
         for at in (0..intact.files.contents(&name).unwrap().len() as u64).step_by(23) {
@@ -143,18 +143,16 @@ fn the_scrub_names_each_damaged_file() {
 
 #[test]
 fn a_new_checksum_of_its_page_does_not_hide_damage() {
-    for needle in [EMBEDDED, &[b'f'; 4_100]] {
-        let mut damaged = small_store(Format::Sorted).copy(|files| flip_all(files, needle)).unwrap();
-        damaged.run(&put(4, vec![1; 4_200]));
-        damaged.checkpoint().unwrap();
-        damaged.store.compact().unwrap();
-        assert_eq!(scrub(&damaged), [STATE_FILE.to_owned()].into());
-    }
+    let mut damaged = small_store().copy(|files| flip_all(files, EMBEDDED)).unwrap();
+    damaged.run(&put(4, vec![1; 4_200]));
+    damaged.checkpoint().unwrap();
+    damaged.store.compact().unwrap();
+    assert_eq!(scrub(&damaged), [STATE_FILE.to_owned()].into());
 }
 
 #[test]
 pub fn a_missing_file_is_named() {
-    let intact = small_store(Format::ValueFiles);
+    let intact = small_store();
     for name in intact.files.list().unwrap() {
         for length in [None, Some(100)] {
             let lose = |files: &MemFiles| match length {
@@ -167,39 +165,6 @@ pub fn a_missing_file_is_named() {
                 "{name} is not missed"
             );
         }
-    }
-}
-
-#[test]
-fn the_migration_copies_no_damage() {
-    for needle in [EMBEDDED, &key(6)] {
-        let mut damaged = small_store(Format::Levels).copy(|files| flip_all(files, needle)).unwrap();
-        damaged.store.allow_format(Format::Sorted);
-        assert!(matches!(damaged.settle(), Err(StoreError::Corrupt { .. })));
-    }
-}
-
-#[test]
-fn the_migration_notices_a_hidden_row() {
-    let mut replica = small_store(Format::Levels);
-    let (state, store) = (replica.store.state(GROUP), &mut replica.store as &mut dyn storage::WriteRows);
-    store.delete(GROUP, &key(6));
-    store.set_state(GROUP, state);
-    replica.checkpoint().unwrap();
-    replica.store.allow_format(Format::Sorted);
-    assert!(matches!(replica.settle(), Err(StoreError::Corrupt { .. })));
-    assert!(replica.copy(|_| ()).unwrap().migration().is_some(), "the old tables stay");
-}
-
-#[test]
-fn a_damaged_value_gets_no_lasting_checksum() {
-    for format in [Format::Levels, Format::Sorted] {
-        let mut damaged = small_store(format).copy(|files| flip_all(files, &[b'f'; 4_100])).unwrap();
-        damaged.store.allow_format(Format::ValueFiles);
-        assert!(matches!(damaged.settle(), Err(StoreError::Corrupt { file, .. }) if file == STATE_FILE));
-        let restarted = damaged.copy(|_| ()).unwrap();
-        assert!(restarted.migration().is_some(), "the originals stay");
-        assert!(!scrub(&restarted).is_empty());
     }
 }
 

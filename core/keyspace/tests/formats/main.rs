@@ -1,4 +1,4 @@
-//! The state store under the real state machine: format 5 beside format 3, the migrations, damage and full disks.
+//! The state store under the real state machine: beside a model, with damage and full disks.
 
 mod damage;
 #[path = "../keyspace/memory.rs"]

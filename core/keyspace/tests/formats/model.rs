@@ -1,5 +1,5 @@
-//! Equal entries on rows in a map, on a store of format 3, and on a store that is or becomes format 5. Between the entries,
-//! that store's jobs begin, end, find no space and lose power.
+//! Equal entries on rows in a map, and on two stores. Between the entries, the tested store's jobs begin, end, find no space
+//! and lose power. The other store sends it snapshots.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use keyspace::{
     program::{Change, KeyRecord, ProgramEntry},
     restore::RestoredRow,
 };
-use storage::{CheckpointJob, DiskRoom, Format, LentRows, ReadRows, ReclaimJob, Row};
+use storage::{CheckpointJob, DiskRoom, LentRows, ReadRows, ReclaimJob, Row};
 use types::{GroupId, LogPosition};
 
 use crate::{
@@ -32,9 +32,8 @@ struct World {
     keys: u64,
     lengths: &'static [usize],
     model: MemoryRows,
-    old: Replica,
-    new: Replica,
-    format: Format,
+    sender: Replica,
+    tested: Replica,
     log: Vec<(GroupId, u64, Vec<u8>)>,
     jobs: VecDeque<Job>,
     fork: Option<(GroupId, LentRows, Rows)>,
@@ -48,7 +47,7 @@ impl World {
     fn run(&mut self, group: GroupId, command: &Command) {
         let entry = encode_command(command);
         let (effect, state) = (apply(&mut self.model, group, &entry), self.model.state(group));
-        for Replica { store, .. } in [&mut self.old, &mut self.new] {
+        for Replica { store, .. } in [&mut self.sender, &mut self.tested] {
             assert_eq!(apply(store, group, &entry), effect);
             assert_eq!(store.state(group), state, "the states differ");
         }
@@ -125,21 +124,21 @@ impl World {
                 [start, end].map(|key| rows.get(group, key).unwrap()),
             )
         };
-        assert!(scan(&self.new.store, group, &[], None).unwrap() == all, "the rows differ");
+        assert!(scan(&self.tested.store, group, &[], None).unwrap() == all, "the rows differ");
         let expected = read(&self.model);
         // The second read uses the ranges of deletions that the first has found.
         assert!(
-            [&self.old, &self.new, &self.new].iter().all(|at| read(&at.store) == expected),
+            [&self.sender, &self.tested, &self.tested].iter().all(|at| read(&at.store) == expected),
             "the rows differ"
         );
     }
 
     fn begin_checkpoint(&mut self) {
-        self.jobs.extend(self.new.store.begin_checkpoint().map(|job| Job::Checkpoint(Box::new(job))));
+        self.jobs.extend(self.tested.store.begin_checkpoint().map(|job| Job::Checkpoint(Box::new(job))));
     }
 
     fn finish_job(&mut self) {
-        let (files, store) = (&self.new.files, &mut self.new.store);
+        let (files, store) = (&self.tested.files, &mut self.tested.store);
         files.set_capacity((self.dice.below(8) == 0).then(|| files.used_bytes()));
         let result = match self.jobs.pop_front() {
             Some(Job::Checkpoint(job)) => {
@@ -161,21 +160,20 @@ impl World {
     fn cut_power(&mut self) {
         self.finish_jobs();
         self.fork = None;
-        self.new.files.halt_after(self.dice.below(80));
-        drop(self.new.merge().and_then(|_| self.new.settle()));
-        self.new.cut_power(&mut self.dice);
+        self.tested.files.halt_after(self.dice.below(80));
+        drop(self.tested.merge().and_then(|_| self.tested.settle()));
+        self.tested.cut_power(&mut self.dice);
         for (group, index, entry) in &self.log {
-            if *index > self.new.store.state(*group).applied_index {
-                apply(&mut self.new.store, *group, entry);
+            if *index > self.tested.store.state(*group).applied_index {
+                apply(&mut self.tested.store, *group, entry);
             }
         }
-        self.new.store.allow_format(self.format);
     }
 
     fn install(&mut self, group: GroupId) {
         self.finish_jobs();
-        self.old.checkpoint().unwrap();
-        let (store, state) = (&mut self.new.store, self.model.state(group));
+        self.sender.checkpoint().unwrap();
+        let (store, state) = (&mut self.tested.store, self.model.state(group));
         if self.dice.below(2) == 0 {
             store.forget(group);
             while store
@@ -184,7 +182,7 @@ impl World {
             {}
             assert_eq!(scan(store, group, &[], None), Ok(Vec::new()));
         }
-        let mut reader = self.old.store.open_snapshot(group, 64 * 1024).unwrap();
+        let mut reader = self.sender.store.open_snapshot(group, 64 * 1024).unwrap();
         let mut staged = store.begin_staging(group).unwrap();
         while let Some(piece) = reader.next_chunk().unwrap() {
             staged.append(&piece.data).unwrap();
@@ -196,13 +194,13 @@ impl World {
 
     fn verify(&mut self) {
         self.finish_jobs();
-        for replica in [&mut self.old, &mut self.new] {
+        for replica in [&mut self.sender, &mut self.tested] {
             replica.checkpoint().unwrap();
             for group in GROUPS {
                 assert_eq!(replica.store.scrub(group).unwrap(), self.model.recount(group).0);
             }
         }
-        assert!(self.new.store.usage().is_none_or(|usage| Some(usage) == self.old.store.usage()));
+        assert_eq!(self.tested.store.usage(), self.sender.store.usage());
     }
 
     fn step(&mut self) {
@@ -210,17 +208,17 @@ impl World {
         match self.dice.below(400) {
             0..210 => self.write(group),
             210..240 => self.begin_checkpoint(),
-            240..290 => self.jobs.extend(self.new.store.begin_merge().map(Job::Merge)),
+            240..290 => self.jobs.extend(self.tested.store.begin_merge().map(Job::Merge)),
             290..360 => self.finish_job(),
             360..372 => self.compare(group),
-            372..384 => self.old.checkpoint().unwrap(),
+            372..384 => self.sender.checkpoint().unwrap(),
             384..388 => {
                 let (for_puts, is_short) = (self.dice.pick(&[0, 1 << 50]), self.dice.below(3) == 0);
-                self.new.store.set_room(DiskRoom { for_puts, for_deletes: 0, is_short });
-                self.new.store.set_quiet(self.dice.below(2) == 0);
+                self.tested.store.set_room(DiskRoom { for_puts, for_deletes: 0, is_short });
+                self.tested.store.set_quiet(self.dice.below(2) == 0);
             }
             388..392 => {
-                let (store, is_slow) = (&mut self.new.store, self.dice.below(2) == 0);
+                let (store, is_slow) = (&mut self.tested.store, self.dice.below(2) == 0);
                 let fork = if is_slow { store.fork_for_reading(group, &[group]) } else { store.fork(group) };
                 let fork = (group, fork, scan(&self.model, group, &[], None).unwrap());
                 if let Some((group, fork, rows)) = self.fork.replace(fork) {
@@ -233,8 +231,8 @@ impl World {
             398 => self.install(group),
             _ => {
                 self.finish_jobs();
-                let done = self.new.store.begin_shrink(true, 0).unwrap().run();
-                self.new.store.finish_shrink(done.unwrap());
+                let done = self.tested.store.begin_shrink(true, 0).unwrap().run();
+                self.tested.store.finish_shrink(done.unwrap());
             }
         }
     }
@@ -243,43 +241,29 @@ impl World {
 pub fn run_seed(seed: u64) {
     println!("seed {seed}");
     let mut dice = Dice(seed);
-    let formats = [Format::ValueFiles, Format::Sorted, Format::Levels, Format::First, Format::PackedHistory];
-    let format = formats[seed as usize % formats.len()];
     let mut world = World {
         keys: dice.pick(&[30, 300]),
         lengths: dice.pick(&[&[0, 20, 64][..], &[9, 65, 256, 257, 600], &[9, 9, 9, 300, 300, 4_096, 4_097]]),
         model: MemoryRows::default(),
-        old: Replica::new(Format::Levels, 4 * 1024),
-        new: Replica::placing_above(format, dice.pick(&[4, 4, 128]) * 1024, dice.pick(&[64, 4_096])),
-        format,
+        sender: Replica::new(4 * 1024),
+        tested: Replica::placing_above(dice.pick(&[4, 4, 128]) * 1024, dice.pick(&[64, 4_096])),
         log: Vec::new(),
         jobs: VecDeque::new(),
         fork: None,
         dice,
     };
     GROUPS.into_iter().for_each(|group| world.run(group, &put(1, Vec::new())));
-    (0..STEPS / 3).for_each(|_| world.step());
-    // Format 5 may come at once, in the middle of the migration to format 4, or after it.
-    let second_at = STEPS / 3 + world.dice.pick(&[0, 30, STEPS / 4]);
-    for (format, steps) in [(Format::Sorted, STEPS / 3..second_at), (Format::ValueFiles, second_at..STEPS)] {
-        world.format = format;
-        world.new.store.allow_format(format);
-        steps.for_each(|_| world.step());
-    }
+    (0..STEPS).for_each(|_| world.step());
     world.verify();
     world.fork = None;
-    world.new.store.set_room(DiskRoom { is_short: true, ..DiskRoom::default() });
-    world.new.settle().unwrap();
+    world.tested.store.set_room(DiskRoom { is_short: true, ..DiskRoom::default() });
+    world.tested.settle().unwrap();
     world.verify();
-    let (new, store) = (&world.new, &world.new.store);
-    assert_eq!(
-        (store.format(), new.migration(), store.run_bytes()),
-        (Format::ValueFiles, None, new.files_bytes())
-    );
+    assert_eq!(world.tested.store.run_bytes(), world.tested.files_bytes());
 }
 
 /// `QUORATE_SEEDS` sets the number of seeds.
 #[test]
-fn the_formats_agree_after_each_entry() {
+fn the_stores_agree_with_the_model_after_each_entry() {
     (0..std::env::var("QUORATE_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap())).for_each(run_seed);
 }

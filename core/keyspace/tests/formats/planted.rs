@@ -2,7 +2,6 @@
 
 use std::panic::catch_unwind;
 
-use storage::Format;
 use types::Planted;
 
 use crate::{damage, model, space, values};
@@ -17,16 +16,14 @@ fn the_stores_bugs_are_caught() {
         (Planted::BoundaryIgnoresKey, model, ""),
         (Planted::MergeDropsDeletion, model, ""),
         (Planted::ReclaimOmitsNote, model, "the states differ"),
-        (Planted::LevelHidesNewerRow, model, ""),
-        (Planted::LevelDropsDeletion, model, ""),
         (Planted::RewriteDropsLiveValue, model, "value"),
         (Planted::FreedBeforeCommit, model, "it is missing"),
         (Planted::ValueFileRemovedUnderView, values::a_slow_reader_keeps_only_its_own_files, "it is missing"),
-        (Planted::ValueIndexUnchecked, || damage::flip_bits(Format::ValueFiles, 5), "no read has noticed it"),
+        (Planted::ValueIndexUnchecked, || damage::flip_bits(5), "no read has noticed it"),
         (Planted::PutKeepsGap, model, ""),
         (Planted::DeletionCopiesValues, space::deletions_free_a_full_disk, "the deletions fit"),
         (Planted::MissingRunIsEmpty, damage::a_missing_file_is_named, "is not missed"),
-        (Planted::MissingBlockIsEmpty, || damage::flip_bits(Format::ValueFiles, 5), "a wrong answer"),
+        (Planted::MissingBlockIsEmpty, || damage::flip_bits(5), "a wrong answer"),
     ];
     for (bug, check, expected) in checks {
         Planted::plant(Some(bug));

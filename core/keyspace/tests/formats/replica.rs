@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use keyspace::{Command, Effect, Expect, KeyRange, Keys, Txn, TxnOp, codec::encode_command, history};
-use storage::{
-    DiskError, Files, Format, MemFiles, Migration, ReadRows, Row, Store, StoreError, StoreOptions, WriteRows,
-};
+use storage::{DiskError, Files, MemFiles, ReadRows, Row, Store, StoreError, StoreOptions, WriteRows};
 use types::{GroupId, LogPosition};
 
 pub const GROUP: GroupId = GroupId(64);
@@ -35,14 +33,12 @@ pub struct Replica {
 
 impl Replica {
     /// The memtable's size decides that of the files.
-    pub fn new(format: Format, memtable_bytes: u64) -> Replica {
-        Replica::placing_above(format, memtable_bytes, 4_096)
+    pub fn new(memtable_bytes: u64) -> Replica {
+        Replica::placing_above(memtable_bytes, 4_096)
     }
 
-    pub fn placing_above(format: Format, memtable_bytes: u64, inline_bytes_max: u64) -> Replica {
-        let mut replica = Replica::open(MemFiles::new(), memtable_bytes, inline_bytes_max).unwrap();
-        replica.store.allow_format(format);
-        replica
+    pub fn placing_above(memtable_bytes: u64, inline_bytes_max: u64) -> Replica {
+        Replica::open(MemFiles::new(), memtable_bytes, inline_bytes_max).unwrap()
     }
 
     fn open(files: MemFiles, memtable_bytes: u64, inline_bytes_max: u64) -> Result<Replica, StoreError> {
@@ -98,11 +94,6 @@ impl Replica {
         while history::floor(&self.store, GROUP).unwrap().has_garbage() {
             self.run(&Command::Reclaim { events_max: history::RECLAIM_EVENTS_MAX });
         }
-    }
-
-    /// The migration that has begun.
-    pub fn migration(&self) -> Option<Migration> {
-        self.store.migration(self.store.format())
     }
 
     /// Length of the files of rows and values, also of those that only a reader keeps.

@@ -1,17 +1,14 @@
 //! Full disks, and the bounds on space and on the work of reads.
 
-use keyspace::{
-    Command,
-    program::{Change, KeyRecord, PageId, ProgramEntry, Splice},
-};
-use storage::{DiskRoom, Files, Format, ReadRows, work::StoreWork};
+use keyspace::Command;
+use storage::{DiskRoom, Files, ReadRows, work::StoreWork};
 
 use crate::replica::{Dice, GROUP, NO_SPACE, Replica, all_rows, delete, key, put, put_at};
 
 pub const MEMTABLE_BYTES: u64 = 512 * 1024;
 
-pub fn filled(format: Format, keys: u64, value_bytes: usize) -> Replica {
-    let mut replica = Replica::new(format, MEMTABLE_BYTES);
+pub fn filled(keys: u64, value_bytes: usize) -> Replica {
+    let mut replica = Replica::new(MEMTABLE_BYTES);
     for number in 0..keys {
         replica.run(&put(number, vec![number as u8; value_bytes]));
         if replica.store.memtable_bytes() >= MEMTABLE_BYTES {
@@ -28,7 +25,7 @@ pub fn deletions_free_a_full_disk() {
     for (keys, value_bytes, batch, spare_bytes) in
         [(3_200, 4_000, 1_600, 6 << 20), (1_600, 8_000, 800, 2 << 20), (12_000, 200, 160, 2 << 20)]
     {
-        let mut replica = filled(Format::ValueFiles, keys, value_bytes);
+        let mut replica = filled(keys, value_bytes);
         let (used_bytes, for_deletes) = (replica.files.used_bytes(), replica.store.checkpoint_bytes_least());
         replica.files.set_capacity(Some(used_bytes + for_deletes + spare_bytes));
         replica.store.set_room(DiskRoom { for_puts: 1 << 30, for_deletes, is_short: true });
@@ -53,7 +50,7 @@ pub fn deletions_free_a_full_disk() {
 
 #[test]
 fn one_large_deletion_needs_only_the_space_of_its_files() {
-    let (keys, mut replica) = (12_000, filled(Format::ValueFiles, 12_000, 300));
+    let (keys, mut replica) = (12_000, filled(12_000, 300));
     let (used_bytes, for_deletes) = (replica.files.used_bytes(), replica.store.checkpoint_bytes_least());
     replica.store.set_room(DiskRoom { for_puts: 1 << 30, for_deletes, is_short: true });
     replica.run(&delete(0, keys));
@@ -74,80 +71,8 @@ fn one_large_deletion_needs_only_the_space_of_its_files() {
 }
 
 #[test]
-fn the_migration_waits_on_a_full_disk_and_outlives_power_cuts() {
-    migrate_with_faults(filled(Format::Levels, 3_000, 40), Format::Sorted);
-    migrate_with_faults(filled(Format::Levels, 1_500, 200), Format::ValueFiles);
-    migrate_with_faults(filled(Format::Sorted, 80, 5_000), Format::ValueFiles);
-}
-
-fn migrate_with_faults(mut replica: Replica, format: Format) {
-    let (rows, mut dice, mut percents) = (all_rows(&replica.store).unwrap(), Dice(1), vec![0]);
-    replica.store.allow_format(format);
-    replica.checkpoint().unwrap();
-    while let Some(migration) = replica.migration() {
-        percents.push(migration.percent);
-        replica.files.set_capacity(Some(replica.files.used_bytes()));
-        assert_eq!(replica.merge(), Err(NO_SPACE));
-        replica.files.set_capacity(None);
-        replica.files.halt_after(dice.below(50));
-        drop(replica.settle());
-        replica.cut_power(&mut dice);
-        assert!(all_rows(&replica.store).unwrap() == rows);
-    }
-    percents.dedup();
-    assert!(percents.is_sorted() && percents.len() > 3, "{percents:?}");
-    replica.store.scrub(GROUP).unwrap();
-}
-
-#[test]
-fn the_migration_copies_no_deleted_row() {
-    let copied_bytes = [0, 7].map(|deleted| {
-        let mut replica = filled(Format::Levels, 8_000, 60);
-        replica.store.allow_format(Format::Sorted);
-        replica.checkpoint().unwrap();
-        (0..8_000).step_by(8).for_each(|first| replica.run(&delete(first, deleted)));
-        replica.remove_history();
-        replica.checkpoint().unwrap();
-        let (rows, before) = (all_rows(&replica.store).unwrap(), replica.store.run_bytes());
-        let mut most = before;
-        while replica.migration().is_some() {
-            replica.merge().unwrap();
-            most = most.max(replica.store.run_bytes());
-        }
-        assert!(all_rows(&replica.store).unwrap() == rows);
-        replica.store.scrub(GROUP).unwrap();
-        most - before
-    });
-    assert!(4 * copied_bytes[1] < copied_bytes[0], "{copied_bytes:?}");
-}
-
-#[test]
-fn the_migration_expects_the_space_of_pages() {
-    let mut replica = Replica::new(Format::Levels, MEMTABLE_BYTES);
-    for collection in 1..=40 {
-        let splices = vec![Splice { at: 0, removed: 0, inserted: vec![collection as u8; 2_000].into() }];
-        let page =
-            |number| Change::SplicePage { page: PageId { collection, number }, splices: splices.clone() };
-        let record = KeyRecord { collection: Some(collection), ..KeyRecord::default() };
-        let head =
-            Change::Put { key: key(collection).into(), value: Some("head".into()), lease: None, record };
-        let changes = (0..50).map(page).chain([head]).collect();
-        replica.run(&Command::Program(ProgramEntry { index: collection, changes, origin: None }));
-        replica.checkpoint().unwrap();
-    }
-    let expected_bytes = replica.store.migration(Format::Sorted).unwrap().required_bytes;
-    replica.store.allow_format(Format::Sorted);
-    replica.settle().unwrap();
-    let copied_bytes = replica.store.run_bytes();
-    assert!(
-        copied_bytes > 4_000_000 && (copied_bytes..2 * copied_bytes).contains(&expected_bytes),
-        "{expected_bytes}"
-    );
-}
-
-#[test]
 fn checkpoints_alone_bound_the_runs_and_merges_bound_the_space() {
-    let (mut replica, mut dice) = (filled(Format::ValueFiles, 2_000, 200), Dice(2));
+    let (mut replica, mut dice) = (filled(2_000, 200), Dice(2));
     let first_bytes = replica.store.run_bytes();
     for _ in 0..60 {
         (0..200).for_each(|_| replica.run(&put(dice.below(2_000), vec![1; 200])));
@@ -162,7 +87,7 @@ fn checkpoints_alone_bound_the_runs_and_merges_bound_the_space() {
 
 #[test]
 fn a_scan_of_many_deletions_has_them_merged() {
-    let mut replica = filled(Format::ValueFiles, 8_000, 8);
+    let mut replica = filled(8_000, 8);
     replica.store.request_full_merge();
     replica.settle().unwrap();
     replica.store.end_full_merge();
@@ -177,7 +102,7 @@ fn a_scan_of_many_deletions_has_them_merged() {
 
 #[test]
 fn a_quiet_group_has_no_files() {
-    let mut replica = Replica::new(Format::ValueFiles, types::Limits::default().overlay_bytes);
+    let mut replica = Replica::new(types::Limits::default().overlay_bytes);
     for number in 0..40 {
         replica.run(&put(number, vec![1; [1_000, 5_000][number as usize % 2]]));
         replica.settle().unwrap();
@@ -188,7 +113,7 @@ fn a_quiet_group_has_no_files() {
 #[test]
 fn the_ends_of_a_queue_cost_the_same_after_many_deletions() {
     for is_stack in [false, true] {
-        let mut replica = Replica::new(Format::ValueFiles, types::Limits::default().overlay_bytes);
+        let mut replica = Replica::new(types::Limits::default().overlay_bytes);
         let item = |number: u64| if is_stack { 3_000 - number } else { number };
         (0..1_000).for_each(|number| replica.run(&put(item(number), Vec::new())));
         replica.checkpoint().unwrap();
@@ -209,7 +134,7 @@ fn the_ends_of_a_queue_cost_the_same_after_many_deletions() {
 
 #[test]
 fn keys_with_long_prefixes_take_little_space() {
-    let mut replica = Replica::new(Format::ValueFiles, 8 * MEMTABLE_BYTES);
+    let mut replica = Replica::new(8 * MEMTABLE_BYTES);
     let key = |number: u64| [vec![b'a' + (number / 2_000) as u8; 3_000], key(number)].concat();
     (0..6_000).for_each(|number| replica.run(&put_at(key(number), vec![1; 100])));
     replica.remove_history();

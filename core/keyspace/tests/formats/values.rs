@@ -1,7 +1,7 @@
 //! The space of long values: they take about their size, and return it.
 
 use keyspace::codec::encode_command;
-use storage::{Files, Format, ReadRows};
+use storage::ReadRows;
 use types::GroupId;
 
 use crate::{
@@ -21,7 +21,7 @@ fn without_history(mut replica: Replica) -> Replica {
 fn values_take_about_their_size_and_a_quiet_store_returns_it() {
     for value_bytes in [1_000, 4_096, 4_097, 16_384, 200_000] {
         let keys = DATA_BYTES / value_bytes;
-        let mut replica = without_history(filled(Format::ValueFiles, keys, value_bytes as usize));
+        let mut replica = without_history(filled(keys, value_bytes as usize));
         let ratio = |replica: &Replica| {
             (replica.files_bytes() + replica.store.rows_bytes()) as f64
                 / replica.store.state(GROUP).bytes as f64
@@ -53,7 +53,7 @@ fn overwrite(replica: &mut Replica, (keys, value_bytes): (u64, usize), times: u6
 
 #[test]
 fn a_busy_store_bounds_its_space_its_files_and_its_writes() {
-    let mut replica = filled(Format::ValueFiles, 800, 5_000);
+    let mut replica = filled(800, 5_000);
     let before_bytes = replica.files.written_bytes();
     overwrite(&mut replica, (800, 5_000), 5);
     assert!(replica.files_bytes() < 2 * DATA_BYTES, "{}", replica.files_bytes());
@@ -64,7 +64,7 @@ fn a_busy_store_bounds_its_space_its_files_and_its_writes() {
 
 #[test]
 pub fn a_slow_reader_keeps_only_its_own_files() {
-    let (other, mut replica) = (GroupId(128), filled(Format::ValueFiles, 200, 5_000));
+    let (other, mut replica) = (GroupId(128), filled(200, 5_000));
     (0..400).for_each(|number| {
         drop(apply(&mut replica.store, other, &encode_command(&put(number, vec![1; 5_000]))))
     });
@@ -88,28 +88,9 @@ pub fn a_slow_reader_keeps_only_its_own_files() {
 }
 
 #[test]
-fn the_migration_needs_one_copy_and_returns_the_table() {
-    for format in [Format::First, Format::Levels, Format::Sorted] {
-        let mut replica = filled(format, 400, 10_000);
-        let (rows, used_bytes) = (all_rows(&replica.store).unwrap(), replica.files.used_bytes());
-        let expected = replica.store.migration(Format::ValueFiles).unwrap();
-        replica.store.allow_format(Format::ValueFiles);
-        replica.settle().unwrap();
-        assert!(replica.migration().is_none() && all_rows(&replica.store).unwrap() == rows);
-        assert!(replica.files_bytes() <= expected.start_bytes.unwrap(), "{format:?}");
-        assert!(format != Format::Sorted || expected.required_bytes == DATA_BYTES);
-        let done = replica.store.begin_shrink(true, 0).unwrap().run().unwrap();
-        replica.store.finish_shrink(done);
-        assert!(replica.files.used_bytes() < used_bytes * 2 / 3, "{format:?}");
-        assert!(replica.files.list().unwrap().iter().any(|name| name.ends_with(".values")));
-        replica.store.scrub(GROUP).unwrap();
-    }
-}
-
-#[test]
 fn files_that_a_reader_keeps_are_not_copied() {
     for value_bytes in [1_000, 5_000] {
-        let mut replica = without_history(filled(Format::ValueFiles, 400, value_bytes));
+        let mut replica = without_history(filled(400, value_bytes));
         let (reader, before_bytes) = (replica.store.checkpoint_of(&[GROUP]), replica.files_bytes());
         replica.store.set_quiet(true);
         (0..400).step_by(3).for_each(|number| replica.run(&delete(number, 1)));
@@ -124,7 +105,7 @@ fn files_that_a_reader_keeps_are_not_copied() {
 
 #[test]
 fn the_values_of_small_groups_take_about_their_size_too() {
-    let mut replica = Replica::new(Format::ValueFiles, types::Limits::default().overlay_bytes);
+    let mut replica = Replica::new(types::Limits::default().overlay_bytes);
     for (group, number) in (1..=20).flat_map(|group| (0..12).map(move |number| (GroupId(64 * group), number)))
     {
         apply(&mut replica.store, group, &encode_command(&put(number, vec![1; 16_384])));
@@ -136,7 +117,7 @@ fn the_values_of_small_groups_take_about_their_size_too() {
 
 #[test]
 fn overlapping_readers_bound_the_waste_too() {
-    let (mut replica, mut _reader) = (without_history(filled(Format::ValueFiles, 400, 5_000)), None);
+    let (mut replica, mut _reader) = (without_history(filled(400, 5_000)), None);
     for round in 1..8 {
         _reader = Some(replica.store.checkpoint_of(&[GROUP]));
         (round..400).step_by(8).for_each(|number| replica.run(&delete(number, 1)));
@@ -148,7 +129,7 @@ fn overlapping_readers_bound_the_waste_too() {
 
 #[test]
 fn a_rewrite_reports_damage_and_frees_the_other_files() {
-    let intact = without_history(filled(Format::ValueFiles, 400, 5_000));
+    let intact = without_history(filled(400, 5_000));
     let name = intact.run_files().into_iter().find(|name| name.ends_with(".values")).unwrap();
     let mut replica = intact.copy(|files| files.flip(&name, 100, 1)).unwrap();
     (0..400).step_by(4).for_each(|number| replica.run(&delete(number + 1, 3)));
@@ -166,7 +147,7 @@ fn a_rewrite_reports_damage_and_frees_the_other_files() {
 
 #[test]
 fn a_compaction_in_place_needs_room_for_its_commits() {
-    let mut replica = filled(Format::Sorted, 100, 5_000);
+    let mut replica = filled(100, 5_000);
     replica.files.set_capacity(Some(replica.files.used_bytes()));
     assert_eq!(replica.store.compact(), Ok(None));
     replica.files.set_capacity(None);

@@ -414,6 +414,11 @@ fn record(name: &str, version: u32, ran_s: u64, revision: u64) -> Command {
     Command::Put { key: facts::key(name), value, expect: facts::expect(revision), lease: None }
 }
 
+/// The version whose finalization an operator holds; 0 if there is none.
+pub(crate) fn held_version(store: &Store) -> Result<u32, Fatal> {
+    Ok(read(store.get(GroupId::META, &facts::key(HELD))?.as_ref()).version)
+}
+
 fn revision_of(row: Option<&Row>) -> u64 {
     row.map_or(0, |row| row.mod_revision)
 }

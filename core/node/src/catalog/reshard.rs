@@ -180,7 +180,7 @@ fn facts_of(
     let shards = groups.filter(|(_, group)| local.raft.get(*group).is_some()).map(|(shard, group)| {
         let GroupState { revision, keys, bytes, .. } = store.state(group);
         let idempotency_keys = Summary::of(store, group).map_or(0, |summary| summary.keys());
-        let stream_bytes = store.segment_bytes(group).unwrap_or(0);
+        let stream_bytes = store.segment_bytes(group);
         (shard, ShardSize { revision, keys, bytes: bytes + stream_bytes, stream_bytes, idempotency_keys })
     });
     let idempotency_keys_max = limits.caps_idempotency_keys.then_some(limits.idempotency_keys_max);

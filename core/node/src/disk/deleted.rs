@@ -65,13 +65,6 @@ impl Disk {
         self.store.checkpointed(GroupId::META).revision
     }
 
-    /// Whether the store may have a part of a group's rows, because their removal has begun.
-    pub(super) fn removes_groups(&self) -> bool {
-        !self.has_ticked
-            || !self.erasing.is_empty()
-            || self.deleted.checkpointed(self.checkpointed_meta()).any(|(_, rows)| rows)
-    }
-
     /// Begins the next job that removes rows of a deleted group or an erased replica, or else the next merge, unless a job
     /// is under way.
     pub fn reclaim(&mut self, now: Now, out: &mut Outbox) {
@@ -81,7 +74,6 @@ impl Disk {
         let next = self.deleted.checkpointed(self.checkpointed_meta()).find(|(_, rows)| *rows);
         let job = match next.map(|(group, _)| group).or_else(|| self.next_to_erase()) {
             Some(group) => self.store.begin_reclaim(group),
-            None if self.removes_groups() => None,
             None => self.store.begin_merge(),
         };
         if let Some(job) = job {
@@ -106,12 +98,8 @@ impl Disk {
     pub fn on_reclaim_done(&mut self, now: Now, done: Option<ReclaimDone>, out: &mut Outbox) {
         match done {
             Some(done) => {
-                let was_migrating = self.running_migration().is_some();
                 let removed = self.store.finish_reclaim(done);
-                self.shrink_after_reclaim(
-                    removed.is_some(),
-                    was_migrating && self.running_migration().is_none(),
-                );
+                self.shrink_after_reclaim(removed.is_some());
                 if let Some(group) = removed {
                     if let Some((_, rows)) = self.deleted.groups.get_mut(&group) {
                         *rows = false;

@@ -1,9 +1,5 @@
-//! An estimate of the free pages in the state file. They take disk space, and before format 5 new values use
-//! them before the file grows.
-//!
-//! An exact count reads the whole file, so the estimate follows the size of the rows between two counts. It may be too
-//! high, since a row can need a longer run of pages than any that is free. The file then grows, which lowers the
-//! estimate. The reserve for deletes never relies on free pages.
+//! An estimate of the free pages in the state file, for the warning about a full disk. An exact count reads the whole
+//! file, so the estimate follows the size of the rows between two counts.
 
 /// The estimate, and the sizes that it has followed.
 #[derive(Clone, Copy, Debug, Default)]

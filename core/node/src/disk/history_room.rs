@@ -18,7 +18,7 @@ const KEPT_PARTS: u64 = 4;
 
 /// The size that each shard's history may have. `None` while the disk has space.
 pub(super) fn history_bytes_max(free_bytes: u64, store: &Store, limits: &Limits) -> Option<u64> {
-    let shards = store.usage()?.iter().filter(|(group, _)| **group != GroupId::META);
+    let shards = store.usage().iter().filter(|(group, _)| **group != GroupId::META);
     let has_streams = shards.clone().any(|(_, usage)| usage.streams_bytes() > 0);
     let margin = EARLY_MARGIN + if has_streams { APPEND_MARGIN } else { 0 };
     let lacking_bytes = append_required_bytes(store, limits, margin).checked_sub(free_bytes)?;

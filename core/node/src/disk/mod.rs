@@ -21,21 +21,11 @@ pub mod space;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::provisional::Records;
-use storage::{CheckpointJob, Format, Migration, ReadRows, Store, StoreError, wal::RecoveredGroup};
-use types::{ClusterVersion, Feature, GroupId, Limits, NodeId, Now, WriteBatch, WriteSeq};
+use storage::{CheckpointJob, ReadRows, Store, StoreError, wal::RecoveredGroup};
+use types::{GroupId, Limits, NodeId, Now, WriteBatch, WriteSeq};
 
 use self::log_speed::LogSpeed;
 use crate::api::{NodeConfig, space_level::SpaceLevel};
-
-/// The later formats of the store, in order, each with the feature that allows it.
-const FORMATS: [(Feature, Format); 4] = [
-    (Feature::PackedHistory, Format::PackedHistory),
-    (Feature::StoreLevels, Format::Levels),
-    (Feature::SortedFiles, Format::Sorted),
-    (Feature::ValueFiles, Format::ValueFiles),
-];
-/// A migration that needs less than this part of a memtable's size does not wait for the first measurement of the disk.
-const UNMEASURED_COPY_PARTS: u64 = 16;
 
 /// Log, store and space of a node.
 #[derive(Debug)]
@@ -54,8 +44,6 @@ pub(crate) struct Disk {
     held_checkpoint: Option<CheckpointJob>,
     /// Whether anything waits for the end of the running checkpoint, or soon will.
     awaits_checkpoint: bool,
-    /// The newest format of the store that the cluster version allows.
-    newest_format: Format,
     activity: activity::WriteActivity,
     /// Time of the next check for files or deletions that a checkpoint would remove.
     sweep_at_ms: u64,
@@ -65,8 +53,6 @@ pub(crate) struct Disk {
     erasures: BTreeMap<GroupId, erasure::Erasure>,
     /// The shards and provisional logs of these erasures that may still have rows.
     erasing: BTreeSet<GroupId>,
-    /// Whether a tick has come. Only a tick resumes the erasures from before a restart.
-    has_ticked: bool,
 }
 
 impl Disk {
@@ -84,53 +70,17 @@ impl Disk {
             small_checkpoint: checkpoints::SmallCheckpoint::Needless,
             held_checkpoint: None,
             awaits_checkpoint: false,
-            newest_format: Format::First,
             activity: activity::WriteActivity::default(),
             sweep_at_ms: 0,
             unclaimed: logs,
             deleted: deleted::DeletedGroups::default(),
             erasures: BTreeMap::new(),
             erasing: BTreeSet::new(),
-            has_ticked: false,
         }
     }
 
     pub fn store(&self) -> &Store {
         &self.store
-    }
-
-    /// Lets the store write the formats of this cluster version.
-    pub fn follow_version(&mut self, cluster_version: u32) {
-        let known = FORMATS.into_iter().filter(|(feature, _)| cluster_version.has(*feature));
-        for (_, format) in known {
-            self.newest_format = format;
-            if self.store.migration(format).is_none() {
-                self.store.allow_format(format);
-            }
-        }
-    }
-
-    /// Begins the migration to the newest format for which the disk has room. The old tables free no space meanwhile.
-    pub fn migrate_when_possible(&mut self, limits: &Limits) {
-        for format in [Format::Sorted, Format::ValueFiles] {
-            if format <= self.store.format() || format > self.newest_format || self.removes_groups() {
-                continue;
-            }
-            let start_bytes =
-                self.store.migration(format).and_then(|migration| migration.start_bytes).unwrap_or(0);
-            let has_room = match self.space.free_bytes() {
-                Some(free) => free >= space::required_bytes(&self.store, limits).saturating_add(start_bytes),
-                None => start_bytes < limits.overlay_bytes / UNMEASURED_COPY_PARTS,
-            };
-            if has_room {
-                self.store.allow_format(format);
-            }
-        }
-    }
-
-    /// The migration that has begun.
-    pub fn running_migration(&self) -> Option<Migration> {
-        self.store.migration(self.store.format())
     }
 
     /// Lends the store, the log and the space to an engine for one call.
@@ -169,7 +119,6 @@ impl Disk {
     }
 
     pub fn on_tick(&mut self) {
-        self.has_ticked = true;
         self.log.on_tick();
     }
 

@@ -153,12 +153,11 @@ impl Disk {
         self.store.request_full_merge();
     }
 
-    /// A merge or a removal ended. The file is checked without a pause once a migration has deleted its old tables, and
-    /// after the removal of a group if disk space is short.
-    pub(super) fn shrink_after_reclaim(&mut self, has_removed_group: bool, has_migrated: bool) {
+    /// A merge or a removal ended. After a removal, the file is checked without a pause if disk space is short.
+    pub(super) fn shrink_after_reclaim(&mut self, has_removed_group: bool) {
         self.space.follow_file(&self.store);
         self.shrinking.changed = true;
-        if has_migrated || has_removed_group && self.room() < SpaceLevel::Everything {
+        if has_removed_group && self.room() < SpaceLevel::Everything {
             self.shrinking.not_before_ms = 0;
         }
     }

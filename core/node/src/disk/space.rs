@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use storage::{DiskRoom, DiskUsage, Format, Migration, Store};
+use storage::{DiskRoom, DiskUsage, Store};
 use types::{
     GroupId, Limits, NodeId, Now,
     topology::{ReplicaReport, StorageReport},
@@ -41,7 +41,7 @@ pub struct DiskStatus {
     pub free_bytes: Option<u64>,
     /// Estimated disk space of the state file's free pages.
     pub free_pages_bytes: u64,
-    /// Puts are refused while less than this is free. Before format 5, free pages count while the reserve is whole.
+    /// Puts are refused while less than this is free.
     pub required_bytes: u64,
     /// Appends to streams are refused while less than this is free.
     pub append_required_bytes: u64,
@@ -57,12 +57,9 @@ pub struct DiskStatus {
     pub kept_bytes: u64,
     /// Free space for the largest snapshot that this node needs, and has no room for.
     pub snapshot_lacks_bytes: Option<u64>,
-    /// The migration that runs, or waits for space.
+    /// Sizes of all groups at the last checkpoint.
     #[serde(skip)]
-    pub migration: Option<Migration>,
-    /// Sizes of all groups at the last checkpoint, if the state file records them.
-    #[serde(skip)]
-    pub usage: Option<DiskUsage>,
+    pub usage: DiskUsage,
     /// The free space that is needed to shorten the state file, if it was too little when last tried.
     pub shrink_lacks_bytes: Option<u64>,
 }
@@ -139,17 +136,10 @@ pub(crate) fn worker_required_bytes(store: &Store, limits: &Limits) -> u64 {
 }
 
 /// Free space that puts need, in bytes: the configured minimum, and at least the reserve with a quarter of that minimum
-/// to spare, so that the reserve is whole when puts are refused. A running migration keeps the space for its rest.
+/// to spare, so that the reserve is whole when puts are refused.
 pub(crate) fn required_bytes(store: &Store, limits: &Limits) -> u64 {
     let least_bytes = limits.disk_free_bytes_min;
-    least_bytes
-        .max(reserve_bytes(store, limits).saturating_add(least_bytes / 4))
-        .saturating_add(copy_bytes(store))
-}
-
-/// Free space for the rest of a running migration.
-fn copy_bytes(store: &Store) -> u64 {
-    store.migration(store.format()).map_or(0, |migration| migration.required_bytes)
+    least_bytes.max(reserve_bytes(store, limits).saturating_add(least_bytes / 4))
 }
 
 /// Free space that appends need, in bytes, with a margin such as [`APPEND_MARGIN`].
@@ -173,11 +163,6 @@ impl Space {
     /// Follows the state file after a job.
     pub(super) fn follow_file(&mut self, store: &Store) {
         self.free_pages.follow(store.rows_bytes(), store.occupied_bytes());
-    }
-
-    /// The free pages that new values can take. From format 5 on, values need new files.
-    fn reusable_bytes(&self, store: &Store) -> u64 {
-        if store.format() < Format::ValueFiles { self.free_pages.bytes() } else { 0 }
     }
 
     /// Forgets the refused snapshots. A snapshot that is still needed is sent, and perhaps refused, again.
@@ -303,19 +288,11 @@ impl Space {
     }
 
     fn room_of(&self, free_bytes: u64, store: &Store, limits: &Limits) -> SpaceLevel {
-        let least_bytes = limits.disk_free_bytes_min;
-        // Neither the log nor a migration can use free pages, so these count only while both have their space.
-        let with_pages = |margin_bytes: u64| {
-            let counts = free_bytes >= reserve_bytes(store, limits).saturating_add(margin_bytes);
-            free_bytes.saturating_add(if counts { self.reusable_bytes(store) } else { 0 })
-        };
         if self.log_is_full || free_bytes < store.next_checkpoint_bytes_required() {
             SpaceLevel::Nothing
-        } else if with_pages((least_bytes / 16).saturating_add(copy_bytes(store)))
-            >= required_bytes(store, limits)
-        {
+        } else if free_bytes >= required_bytes(store, limits) {
             SpaceLevel::Everything
-        } else if with_pages(least_bytes / 32) >= (least_bytes / 2).max(following_bytes(store, limits)) {
+        } else if free_bytes >= (limits.disk_free_bytes_min / 2).max(following_bytes(store, limits)) {
             SpaceLevel::Following
         } else {
             SpaceLevel::Freeing
@@ -353,7 +330,6 @@ impl Disk {
         let free_bytes = lasting_free_bytes.saturating_add(spooled_bytes);
         let least_bytes = limits.disk_free_bytes_min;
         let reserve_bytes = self.store.checkpoint_bytes_least().saturating_add(limits.segment_bytes);
-        let has_reserve = free_bytes >= reserve_bytes.saturating_add(least_bytes / 8);
         let for_puts = least_bytes.max(reserve_bytes.saturating_add(least_bytes / 4));
         // The margin of appends would leave nothing of a small disk, which may have no streams at all.
         let for_appends =
@@ -362,7 +338,6 @@ impl Disk {
         StorageReport {
             capacity_bytes,
             free_bytes,
-            free_pages_bytes: if has_reserve { self.space.reusable_bytes(&self.store) } else { 0 },
             required_bytes: for_puts.max(for_appends),
             refuses_appends: self.refuses_appends(limits),
             refused_snapshots: refused.map(|(group, _)| *group).collect(),
@@ -454,7 +429,7 @@ impl Disk {
         self.store.memtable_bytes() > 0 && (all - always) >= free_bytes.saturating_sub(always) / 4
     }
 
-    /// Whether puts are refused, or depend on free pages.
+    /// Whether puts are refused, or will be once the room is recomputed.
     pub(super) fn is_short(&self, limits: &Limits) -> bool {
         self.room() < SpaceLevel::Everything
             || self
@@ -494,8 +469,7 @@ impl Disk {
                 .filter(|it| now.mono_ms < it.until_ms)
                 .map(|it| it.required_bytes)
                 .max(),
-            migration: self.running_migration().or_else(|| self.store.migration(self.newest_format)),
-            usage: self.store.usage().map(|usage| usage.values().copied().sum()),
+            usage: self.store.usage().values().copied().sum(),
             shrink_lacks_bytes: lacks_room.map(|lacks| lacks.required_bytes),
         }
     }

@@ -6,7 +6,7 @@ use keyspace::{
     provisional::ProvisionalCommand,
 };
 use raft_group::RaftGroup;
-use storage::{Format, StoreError};
+use storage::StoreError;
 use stream::{Change, JobChange, batch::HEADER_BYTES};
 use types::{GroupId, Members, NodeId, Problem, members::is_members_entry};
 use wire::message::{RaftKind, RaftMessage};
@@ -251,8 +251,7 @@ impl EngineContext<'_> {
         group: GroupId,
         command: &Command,
     ) -> Result<Option<Problem>, StoreError> {
-        let free_bytes = self.space.free_bytes().filter(|_| group != GroupId::META);
-        let Some(free_bytes) = free_bytes.filter(|_| self.store.format() >= Format::Sorted) else {
+        let Some(free_bytes) = self.space.free_bytes().filter(|_| group != GroupId::META) else {
             return Ok(None);
         };
         let kept_bytes = self.store.next_checkpoint_bytes_required()

@@ -102,7 +102,6 @@ impl Reports {
         let StorageReport {
             capacity_bytes,
             free_bytes,
-            free_pages_bytes,
             required_bytes,
             refuses_appends,
             ref refused_snapshots,
@@ -112,7 +111,6 @@ impl Reports {
         Some(WireStorage {
             capacity_bytes,
             free_bytes,
-            free_pages_bytes,
             required_bytes,
             refuses_appends,
             refused_snapshots: refused_snapshots.iter().map(|group| group.0).collect(),
@@ -129,8 +127,7 @@ impl Reports {
         // A node that starts has not measured its disk yet.
         let is_measured = (storage.capacity_bytes, storage.free_bytes) != (0, 0);
         if let Some(report) = self.storage.get_mut(&from).filter(|_| is_measured) {
-            (report.free_pages_bytes, report.required_bytes) =
-                (storage.free_pages_bytes, storage.required_bytes);
+            report.required_bytes = storage.required_bytes;
             (report.capacity_bytes, report.free_bytes) = (storage.capacity_bytes, storage.free_bytes);
             report.refuses_appends = storage.refuses_appends;
             report.refused_snapshots = storage.refused_snapshots.iter().copied().map(GroupId).collect();

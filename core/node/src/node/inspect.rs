@@ -32,16 +32,6 @@ impl Node {
         self.disk.store()
     }
 
-    /// The format of the state file at the last checkpoint.
-    pub fn state_format(&self) -> storage::Format {
-        self.disk.store().format()
-    }
-
-    /// Whether the store has begun a migration, and still has old tables.
-    pub fn is_migrating(&self) -> bool {
-        self.disk.running_migration().is_some()
-    }
-
     /// The node's full status.
     pub fn status(&self, now: Now) -> NodeStatus {
         let Node { config, directory, engines, peers, .. } = self;

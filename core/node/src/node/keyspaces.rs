@@ -19,7 +19,6 @@ impl Node {
     /// Follows the meta group's state: stops deleted keyspaces, updates contracts, and starts new keyspaces.
     pub(super) fn follow_catalog(&mut self, now: Now) -> Result<(), Fatal> {
         self.catalog.follow_version(&self.config, self.disk.store())?;
-        self.disk.follow_version(self.catalog.cluster_version());
         self.directory.redis_events = catalog::facts::redis_events(self.disk.store())?;
         let revision = self.directory.topology().revision;
         self.follow_topology(now)?;

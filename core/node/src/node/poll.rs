@@ -179,7 +179,6 @@ impl Node {
         }
         // No removal begins during a checkpoint, and a busy node may begin each checkpoint as the last one ends.
         self.disk.reclaim(now, &mut self.outbox);
-        self.disk.migrate_when_possible(&self.config.limits);
         let shards = self
             .directory
             .values()

@@ -161,13 +161,12 @@ impl Node {
         let OwnReplica { group, member, state, revision, is_durable } = replica;
         let store = self.disk.store();
         // The usage is that of the last checkpoint, and the state counts only keys and values.
-        let usage = store.usage().and_then(|usage| usage.get(&group)).copied().unwrap_or_default();
+        let usage = store.usage_of(group);
         let mut report = ReplicaReport {
             group,
             member,
             revision: if is_durable { revision } else { 0 },
-            bytes: usage.state_file_bytes().max(store.state(group).bytes)
-                + store.segment_bytes(group).unwrap_or(0),
+            bytes: usage.state_file_bytes().max(store.state(group).bytes) + store.segment_bytes(group),
             is_caught_up: false,
             is_settled: false,
             is_drained: false,

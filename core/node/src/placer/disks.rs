@@ -31,8 +31,7 @@ fn is_within(disk: &StorageReport, size: DiskSize, percent: u64, added_bytes: i1
         DiskSize::Whole => i128::from(disk.capacity_bytes),
         DiskSize::Writable => i128::from(disk.capacity_bytes) - i128::from(disk.required_bytes),
     };
-    let used_bytes =
-        disk.capacity_bytes.saturating_sub(disk.free_bytes).saturating_sub(disk.free_pages_bytes);
+    let used_bytes = disk.capacity_bytes.saturating_sub(disk.free_bytes);
     (i128::from(used_bytes) + added_bytes) * 100 <= size_bytes * i128::from(percent)
 }
 
@@ -67,17 +66,11 @@ impl Layout<'_> {
             // The replica needs no further space, but it may be leaving for lack of space.
             return matches!(size, DiskSize::Whole) || self.stays_within(node, size, DISK_PERCENT_MAX, 0);
         }
-        // A snapshot stays on the disk until its rows are installed. Its file cannot use free pages, and must leave
-        // the space that writes need.
+        // A snapshot stays on the disk until its rows are installed. Its file must leave the space that writes need.
         let peak_bytes = shard.bytes.saturating_mul(2);
         let takes_snapshot = |disk: &StorageReport| {
             let added_bytes = peak_bytes.saturating_add(self.loads[&node].incoming_bytes);
-            is_within(
-                disk,
-                DiskSize::Writable,
-                100,
-                i128::from(added_bytes) + i128::from(disk.free_pages_bytes),
-            )
+            is_within(disk, DiskSize::Writable, 100, i128::from(added_bytes))
         };
         types::planted!(let takes_snapshot = |disk| types::Planted::FillingDiskRefilled.is_planted() || takes_snapshot(disk));
         !self.has_refused(at, node)

@@ -109,11 +109,7 @@ impl Layout<'_> {
             ),
             ObstacleKind::FullTarget => format!(
                 "node {number} is too full for {shards}: it would use over {DISK_PERCENT_MAX} % of its disk, or lacks \
-                 space for the copy; free space there{}, or add a node",
-                match node.and_then(|node| self.disk(node)).map_or(0, |disk| disk.free_pages_bytes >> 20) {
-                    0 => String::new(),
-                    mib => format!(" (`quorate defragment` returns about {mib} MiB)"),
-                }
+                 space for the copy; free space there, or add a node"
             ),
             ObstacleKind::DeadTarget => format!(
                 "node {number} cannot be reached, and is the target of {shards}; start it, or the placer chooses \

@@ -21,6 +21,7 @@
 
 mod apply;
 mod baseline;
+mod conversion;
 mod disks;
 mod error;
 mod holders;
@@ -39,6 +40,7 @@ use types::{KnownStart, NodeId, Replica, ReplicaId};
 
 pub use self::{
     apply::{ApplyOutcome, apply},
+    conversion::Conversion,
     disks::DiskRecords,
     error::RecoveryError,
     inspect::{GroupInspection, Inspection, KeyspaceSummary, inspect},

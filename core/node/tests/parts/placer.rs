@@ -328,16 +328,6 @@ fn a_filling_disk_gives_up_replicas_and_gets_none_back() {
 }
 
 #[test]
-fn free_pages_keep_the_replicas_on_their_disk() {
-    let mut model = Model::new(4, 0, &[8]);
-    model.full.insert(NodeId(0));
-    let mut facts = model.facts();
-    assert!(!placer::plan(&model.input(&facts)).is_empty());
-    facts.storage.get_mut(&NodeId(0)).unwrap().free_pages_bytes = DISK_BYTES / 2;
-    assert!(placer::plan(&model.input(&facts)).is_empty());
-}
-
-#[test]
 fn a_departure_names_the_full_target() {
     let mut model = Model::new(4, 0, &[8]);
     model.set_state(0, NodeState::Leaving);
@@ -352,14 +342,13 @@ fn a_removal_warns_if_the_replicas_fit_nowhere() {
     let model = Model::new(4, 0, &[8]);
     let mut facts = model.facts();
     assert!(placer::removal_warnings(&model.input(&facts), NodeId(0)).is_empty());
-    // The disk is half empty, but a snapshot cannot use its free pages.
     let disk = facts.storage.get_mut(&NodeId(3)).unwrap();
     (disk.capacity_bytes, disk.required_bytes) = (640 << 20, 160 << 20);
-    (disk.free_bytes, disk.free_pages_bytes) = (110 << 20, 200 << 20);
+    disk.free_bytes = 110 << 20;
     let [warning] = &placer::removal_warnings(&model.input(&facts), NodeId(0))[..] else {
         panic!("not one warning")
     };
-    assert!(warning.contains("node 3 is too full") && warning.contains("returns about 200 MiB"), "{warning}");
+    assert!(warning.contains("node 3 is too full"), "{warning}");
 }
 
 proptest! {

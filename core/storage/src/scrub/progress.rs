@@ -4,11 +4,7 @@ use std::collections::BTreeSet;
 
 use types::GroupId;
 
-use super::{
-    blocks::BlockPosition,
-    pages::PagePosition,
-    runs::{RunPosition, ValuePosition},
-};
+use super::{blocks::BlockPosition, pages::PagePosition, runs::RunPosition};
 use crate::{DiskError, Files, STATE_FILE, records, segments, store::runs, wal};
 
 /// Name of the file with the scrub's progress.
@@ -20,7 +16,6 @@ pub const SCRUB_FILE: &str = "SCRUB";
 pub(super) enum Position {
     Pages(PagePosition),
     Runs(RunPosition),
-    Values(ValuePosition),
     Blocks(BlockPosition),
     /// The newest segment comes first, so that a pass ends although the log grows.
     Log {
@@ -79,9 +74,6 @@ impl Progress {
             Some(Position::Runs(RunPosition { group, is_embedded, file, chapter, .. })) => {
                 lines.push(format!("runs {group} {is_embedded} {file} {chapter}"));
             }
-            Some(Position::Values(ValuePosition { group, revision, key })) => {
-                lines.push(format!("values {group} {} {revision}", encode_hex(key)));
-            }
             Some(Position::Blocks(BlockPosition { group, file, rank, end_file })) => {
                 lines.push(format!("blocks {group} {file} {rank} {end_file}"));
             }
@@ -114,11 +106,6 @@ impl Progress {
                     let first = RunPosition::first(GroupId(group.parse().ok()?), is_embedded.parse().ok()?);
                     let (file, chapter) = (file.parse().ok()?, chapter.parse().ok()?);
                     progress.position = Some(Position::Runs(RunPosition { file, chapter, ..first }));
-                }
-                ["values", group, key, revision] => {
-                    let (group, revision) = (GroupId(group.parse().ok()?), revision.parse().ok()?);
-                    progress.position =
-                        Some(Position::Values(ValuePosition { group, revision, key: decode_hex(key)? }));
                 }
                 ["damaged", file] if Position::of_file(file).is_some() => {
                     progress.damaged.insert(file.to_owned());

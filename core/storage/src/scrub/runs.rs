@@ -1,4 +1,4 @@
-//! Positions of the scrub from format 4 on.
+//! Positions of the scrub in the runs.
 //!
 //! redb gives a page a new checksum whenever it copies the page, without verifying it. All that the store keeps in redb is
 //! therefore also verified by the store's own checksums, which damage cannot outlast.
@@ -22,13 +22,4 @@ impl RunPosition {
     pub(super) fn first(group: GroupId, is_embedded: bool) -> RunPosition {
         RunPosition { group, is_embedded, file: u64::MAX, chapter: 0, lowest: 0 }
     }
-}
-
-/// The first row of a group whose value is not verified yet.
-#[derive(Clone, Debug)]
-pub(crate) struct ValuePosition {
-    pub group: GroupId,
-    /// Values of later revisions belong to the next pass.
-    pub revision: u64,
-    pub key: Vec<u8>,
 }

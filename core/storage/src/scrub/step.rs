@@ -10,9 +10,9 @@ use super::{
     pages,
     progress::{Position, Progress},
     reads::MeteredReads,
-    runs::{RunPosition, ValuePosition},
+    runs::RunPosition,
 };
-use crate::{Checkpoint, Files, ReadRows, STATE_FILE, StoreError, segments::Block, wal::DurableFrames};
+use crate::{Checkpoint, Files, STATE_FILE, StoreError, segments::Block, wal::DurableFrames};
 
 /// A short job that may run beside the store's other jobs.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Scan {
         found
     }
 
-    /// Continues in one part: the pages, a group's runs, values or blocks, or a segment of the log. Returns `None` at its end.
+    /// Continues in one part: the pages, a group's runs or blocks, or a segment of the log. Returns `None` at its end.
     fn verify(&self, files: &dyn Files, from: &Position, found: &mut Findings) -> Option<Position> {
         let Findings { reads, places, .. } = found;
         match from {
@@ -96,10 +96,6 @@ impl Scan {
                 next.map(Position::Pages)
             }
             Position::Runs(from) => self.rows.scrub_runs(*from, reads, places).map(Position::Runs),
-            Position::Values(from) => {
-                let next = self.rows.scrub_values(from, reads);
-                next.map_err(|error| places.push(place_of(error, reads))).ok()?.map(Position::Values)
-            }
             Position::Blocks(from) => {
                 let next = blocks::verify(files, &self.rows, *from, reads, &mut found.blocks);
                 next.map_err(|error| places.push(place_of(error, reads))).ok()?.map(Position::Blocks)
@@ -116,12 +112,8 @@ impl Scan {
     /// The next part of the state file, if a part of it has ended.
     fn in_state_file_after(&self, ended: &Position) -> Option<Position> {
         let last = match *ended {
-            Position::Pages(_) if self.rows.has_runs() => None,
-            Position::Runs(RunPosition { group, is_embedded: true, .. }) => {
-                let revision = self.rows.state(group).revision;
-                return Some(Position::Values(ValuePosition { group, revision, key: Vec::new() }));
-            }
-            Position::Values(ValuePosition { group, .. }) => Some(group),
+            Position::Pages(_) => None,
+            Position::Runs(RunPosition { group, is_embedded: true, .. }) => Some(group),
             _ => return None,
         };
         self.rows.group_after(last).map(|group| Position::Runs(RunPosition::first(group, true)))
@@ -131,17 +123,13 @@ impl Scan {
         let log_before =
             |later| self.log.segment_before(later).map(|sequence| Position::Log { sequence, offset: 0 });
         let last = match ended {
-            Position::Pages(_) | Position::Values(_) => None,
+            Position::Pages(_) | Position::Runs(RunPosition { is_embedded: true, .. }) => None,
             Position::Runs(runs) => return Some(self.blocks_of(runs.group, found)),
             Position::Blocks(blocks) => Some(blocks.group),
             Position::Log { sequence, .. } => return log_before(*sequence),
         };
         let Some(group) = self.rows.group_after(last) else { return log_before(u64::MAX) };
-        Some(if self.rows.has_runs() {
-            Position::Runs(RunPosition::first(group, false))
-        } else {
-            self.blocks_of(group, found)
-        })
+        Some(Position::Runs(RunPosition::first(group, false)))
     }
 
     fn blocks_of(&self, group: GroupId, found: &mut Findings) -> Position {

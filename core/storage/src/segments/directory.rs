@@ -64,8 +64,6 @@ struct State {
     held: BTreeSet<GroupId>,
     /// Whether files without rows may exist.
     has_leftovers: bool,
-    /// Whether any file has existed since the start.
-    has_had_files: bool,
 }
 
 impl SegmentFiles {
@@ -75,7 +73,7 @@ impl SegmentFiles {
         SegmentFiles {
             files,
             naming: Mutex::default(),
-            state: State { has_leftovers, has_had_files: has_leftovers, ..State::default() }.into(),
+            state: State { has_leftovers, ..State::default() }.into(),
         }
     }
 
@@ -83,14 +81,8 @@ impl SegmentFiles {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether any segment file has existed since the start.
-    pub(crate) fn has_had_files(&self) -> bool {
-        self.state().has_had_files
-    }
-
     fn open_or_create(&self, group: GroupId, file: u64) -> Result<Arc<dyn File>, DiskError> {
         let _naming = self.naming.lock().unwrap_or_else(PoisonError::into_inner);
-        self.state().has_had_files = true;
         let name = file_name(group, file);
         match self.files.open(&name) {
             Err(DiskError::NotFound(_)) => self.files.create(&name),

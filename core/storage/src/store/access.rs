@@ -11,7 +11,6 @@ use types::{
 use super::{
     Store,
     boundary::{Boundary, Share},
-    format::Format,
     memtable::{Below, Change, Memtable, StoredRow, Value},
 };
 use crate::{
@@ -50,11 +49,6 @@ impl Store {
         Ok(row.filter(|row| !self.boundary(group).hides(key, row.meta.mod_revision)))
     }
 
-    /// The longest value to which no running or later checkpoint gives a place.
-    fn unplaced_bytes_max(&self) -> u64 {
-        if self.format() < Format::Sorted { RECORD_BYTES_MAX as u64 } else { self.inline_bytes_max }
-    }
-
     /// Begins the change of a key. Returns the active memtable, and a function that describes the key's row below it
     /// without reading the disk.
     fn edit<'a>(&'a mut self, group: GroupId, key: &'a [u8]) -> (&'a mut Memtable, impl FnOnce() -> Below) {
@@ -63,7 +57,7 @@ impl Store {
         if let Some(notes) = self.notes.get_mut(&group) {
             notes.add(key);
         }
-        let (bytes_max, frozen, view) = (self.unplaced_bytes_max(), &self.frozen, &self.view);
+        let (bytes_max, frozen, view) = (self.inline_bytes_max, &self.frozen, &self.view);
         let known = move || {
             let view = view.as_ref().filter(|_| !is_history_key(key))?;
             match frozen.as_ref().and_then(|frozen| frozen.of(group)?.change(group, key)) {
@@ -193,10 +187,7 @@ impl WriteRows for Store {
     }
 
     fn delete(&mut self, group: GroupId, key: &[u8]) {
-        assert!(
-            self.allowed < Format::Sorted || !is_history_key(key),
-            "the history is removed from its beginning"
-        );
+        assert!(!is_history_key(key), "the history is removed from its beginning");
         self.add_deletion(group, key);
     }
 
@@ -207,9 +198,9 @@ impl WriteRows for Store {
             boundary.version.clear();
         }
         boundary.event = boundary.event.max(end);
-        let (deletes_all, bytes_max) = (self.allowed < Format::Sorted, self.unplaced_bytes_max());
+        let bytes_max = self.inline_bytes_max;
         let mut remove = |key: &[u8], row: &StoredRow| {
-            if deletes_all || row.may_have_place(bytes_max) {
+            if row.may_have_place(bytes_max) {
                 deleted.push(key.to_vec());
             }
             Share::of(key, &row.meta)

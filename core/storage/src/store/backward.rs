@@ -1,4 +1,4 @@
-//! Scans from the highest key down. Each memtable, level, table and run is one [`Layer`], and a heap merges them.
+//! Scans from the highest key down. Each memtable and each run is one [`Layer`], and a heap merges them.
 //!
 //! The rows of a block can only be decoded forwards, so a layer of blocks decodes one whole block at a time.
 

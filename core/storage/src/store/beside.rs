@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use types::GroupId;
 
-use super::{old::ReadAhead, view::View};
+use super::view::View;
 use crate::{GroupState, ReadRows, Row, RowMeta, StoreError};
 
 /// A readable checkpoint. All groups are from the same moment, and do not change with the store. While a clone
@@ -36,9 +36,8 @@ impl ReadRows for Checkpoint {
             return Ok(());
         }
         let mut range = self.0.range(group, start, end)?;
-        let mut ahead = ReadAhead::default();
         while let Some(at) = range.next()? {
-            if !visit(at.key(), ahead.row(&self.0, group, &at)?) {
+            if !visit(at.key(), self.0.row_at(group, &at)?) {
                 break;
             }
         }

@@ -4,9 +4,7 @@ use std::{fmt, sync::Arc};
 
 use super::{
     engine::{Engine, on_reserve, required_bytes},
-    format::Format,
     memtable::Memtable,
-    old,
     runs::{self, MergeOrder},
     shrink::Slot,
     view::View,
@@ -20,12 +18,7 @@ pub struct CheckpointJob {
     pub(super) slot: Arc<Slot>,
     pub(super) segments: Arc<SegmentFiles>,
     pub(super) frozen: Arc<Memtable>,
-    pub(super) allowed: Format,
     pub(super) merges: Box<MergeOrder>,
-    /// See [`super::Store::expect_memtables_of`].
-    pub(super) checkpoint_rows: u64,
-    /// The key from which a scan had to skip many deletions in the levels.
-    pub(super) deleted_from: Option<Vec<u8>>,
     /// For a checkpoint of [one small group](super::Store::begin_small_checkpoint): the most bytes that it writes.
     pub(super) small_bytes: Option<u64>,
     pub(super) number: u64,
@@ -36,15 +29,6 @@ pub struct CheckpointJob {
 pub struct CheckpointDone {
     pub(super) number: u64,
     pub(super) view: View,
-}
-
-/// The space that a checkpoint is sure of.
-#[derive(Clone, Copy)]
-enum CheckpointSpace {
-    /// Space for all changes, and for this number of further rows.
-    SpareRows(u64),
-    /// This space for redb, which cannot go on after a failed write. A run's file that does not fit only ends the job.
-    OnlyTables(u64),
 }
 
 impl CheckpointJob {
@@ -67,7 +51,7 @@ impl CheckpointJob {
     pub fn run(&self) -> Result<CheckpointDone, StoreError> {
         let engine = self.slot.engine();
         if let Some(bytes) = self.small_bytes {
-            on_reserve(&*engine.files, bytes, || self.commit(&engine, CheckpointSpace::SpareRows(0)))?;
+            on_reserve(&*engine.files, bytes, || self.commit(&engine, None))?;
             return Ok(CheckpointDone { number: self.number, view: View::open(engine)? });
         }
         engine.directory.remove_unused()?;
@@ -93,32 +77,24 @@ impl CheckpointJob {
 
     /// The usual estimate is several times the size of a run with short rows. If it does not fit, the files are tried, or
     /// a large deletion would keep a node with free space from ever writing again.
-    fn room(&self, engine: &Engine) -> Result<CheckpointSpace, StoreError> {
+    ///
+    /// Returns the space that the files must then leave for redb, which cannot go on after a failed write.
+    fn room(&self, engine: &Engine) -> Result<Option<u64>, StoreError> {
         match engine.check_space(self.frozen.changes(), self.frozen.bytes()) {
-            Err(StoreError::Disk(DiskError::NoSpace)) if engine.catalog().is_some() => {
-                let changes = self
-                    .frozen
-                    .groups
-                    .values()
-                    .map(|own| runs::table_changes(own, self.allowed, self.merges.sizes));
+            Err(StoreError::Disk(DiskError::NoSpace)) => {
+                let changes =
+                    self.frozen.groups.values().map(|own| runs::table_changes(own, self.merges.sizes));
                 let (rows, bytes) = changes.fold((0, 0), |sum, own| (sum.0 + own.0, sum.1 + own.1));
                 engine.check_space(rows, bytes)?;
-                Ok(CheckpointSpace::OnlyTables(required_bytes(rows, bytes, engine.file_bytes()?)))
+                Ok(Some(required_bytes(rows, bytes, engine.file_bytes()?)))
             }
-            checked => checked.map(CheckpointSpace::SpareRows),
+            checked => checked.map(|()| None),
         }
     }
 
-    fn commit(&self, engine: &Arc<Engine>, room: CheckpointSpace) -> Result<(), StoreError> {
-        let (spare_rows, table_bytes) = match room {
-            CheckpointSpace::SpareRows(rows) => (rows, None),
-            CheckpointSpace::OnlyTables(bytes) => (0, Some(bytes)),
-        };
-        if self.allowed < Format::Sorted {
-            return old::checkpoint(self, engine, spare_rows);
-        }
+    fn commit(&self, engine: &Arc<Engine>, table_bytes: Option<u64>) -> Result<(), StoreError> {
         let copies_values = self.has_room_for_copies(engine)?;
-        runs::commit(&View::open(engine.clone())?, (self.allowed, self.merges.sizes), |commit| {
+        runs::commit(&View::open(engine.clone())?, self.merges.sizes, |commit| {
             commit.leave_free(table_bytes);
             self.frozen.groups.iter().try_for_each(|(group, own)| commit.flush(*group, own, copies_values))
         })

@@ -12,17 +12,16 @@ use std::{
 };
 
 use redb::{
-    BackendError, CursorError, Database, Key, ReadTransaction, ReadableDatabase, ReadableTable,
-    StorageBackend, Table, TableDefinition, WriteTransaction,
+    BackendError, CursorError, Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend,
+    Table, TableDefinition, WriteTransaction,
 };
 
 use crate::{
     DiskError, File, Files, StoreError,
     store::{
         StoreOptions,
-        format::{Format, TableKey},
-        old::{self, Levels},
-        runs::{Catalog, RunDirectory, parse_name},
+        format::TableKey,
+        runs::{Catalog, OldTables, RunDirectory, parse_name},
     },
 };
 
@@ -35,6 +34,10 @@ pub(super) const NEW_STATE_FILE: &str = "state.redb.tmp";
 pub(super) type KeyedTable<'txn> = Table<'txn, &'static TableKey, &'static [u8]>;
 const META: TableDefinition<'_, &str, u32> = TableDefinition::new("meta");
 const FORMAT_KEY: &str = "format";
+/// The version of the store's layout. The formats from 1 on are [converted](super::convert).
+const FORMAT: u32 = 5;
+/// The first format with a catalog of runs.
+const CATALOG_FORMAT: u32 = 4;
 
 /// Space that always stays free for the engine's own records.
 const FREE_BYTES_MIN: u64 = 4 * 1024 * 1024;
@@ -58,8 +61,7 @@ pub(super) struct Engine {
     pub file: Arc<dyn File>,
     pub files: Arc<dyn Files>,
     pub directory: Arc<RunDirectory>,
-    catalog: Mutex<Option<Arc<Catalog>>>,
-    levels: Mutex<Levels>,
+    catalog: Mutex<Arc<Catalog>>,
 }
 
 /// A database whose closing never panics. redb writes its records of free pages then, which may be damaged.
@@ -90,6 +92,17 @@ impl Drop for GuardedDatabase {
 impl Engine {
     /// Opens the database, or creates it atomically: a file with the final name is complete.
     pub fn open(files: Arc<dyn Files>, options: StoreOptions) -> Result<Engine, StoreError> {
+        match Engine::open_any(files, options)? {
+            (engine, None) => Ok(engine),
+            (_, Some(_)) => Err(StoreError::OldFormat),
+        }
+    }
+
+    /// Like [`Engine::open`], and also for a database that has tables of an earlier format.
+    pub fn open_any(
+        files: Arc<dyn Files>,
+        options: StoreOptions,
+    ) -> Result<(Engine, Option<OldTables>), StoreError> {
         let mut names = BTreeSet::from_iter(files.list()?);
         let (is_new, has_runs) =
             (!names.contains(STATE_FILE), names.iter().any(|name| parse_name(name).is_some()));
@@ -99,8 +112,9 @@ impl Engine {
         if names.contains(NEW_STATE_FILE) {
             files.remove(NEW_STATE_FILE)?;
         }
+        let directory = Arc::new(RunDirectory::new(files.clone(), options.cache_bytes / 2));
         if is_new {
-            create(&files)?;
+            create(&files, &directory)?;
         }
         let file = files.open(STATE_FILE)?;
         if file.len()? < PAGE_BYTES {
@@ -110,45 +124,38 @@ impl Engine {
             if let Some(offset) = crate::scrub::pages::find_damaged_free_list(&*file)? {
                 return Err(corrupt(format!("the page at byte {offset} does not match its checksum")));
             }
-            let database = open_database(&file, page_cache_bytes(options, is_new || has_runs))?;
+            let database = open_database(&file, page_cache_bytes(options))?;
             let read = database.begin_read().map_err(engine_error)?;
-            let directory = Arc::new(RunDirectory::new(files.clone(), options.cache_bytes / 2));
             let format = read_format(&read)?;
-            let catalog = (format >= Format::Sorted)
-                .then(|| Catalog::load(&read, format, &directory, &mut names))
-                .transpose()?;
-            let old_format = catalog.as_ref().map_or(Some(format), |catalog| catalog.old_format);
-            let levels = (old_format == Some(Format::Levels)).then(|| Levels::load(&read)).transpose()?;
+            let (catalog, old) = match format {
+                CATALOG_FORMAT.. => Catalog::load(&read, &directory, &mut names)?,
+                rows_format => (Catalog::default(), OldTables { rows_format, ..OldTables::default() }),
+            };
             names.into_iter().for_each(|name| directory.note_leftover(name));
-            let (catalog, levels) = (catalog.map(Arc::new).into(), levels.unwrap_or_default().into());
-            Ok(Engine { database: GuardedDatabase(Some(database)), file, files, directory, catalog, levels })
+            let (database, catalog) = (GuardedDatabase(Some(database)), Arc::new(catalog).into());
+            let is_old = format < FORMAT || old.has_values;
+            Ok((Engine { database, file, files, directory, catalog }, is_old.then_some(old)))
         })
     }
 
     /// Creates a database without tables under the temporary name. The caller copies this one's tables, and renames it.
     pub fn create_copy(&self, options: StoreOptions) -> Result<Engine, StoreError> {
         let (file, catalog) = (self.files.create(NEW_STATE_FILE)?, self.catalog().clone());
-        let database = guarded(|| open_database(&file, page_cache_bytes(options, catalog.is_some())))?;
-        let (files, directory, levels) =
-            (self.files.clone(), self.directory.clone(), self.levels().clone().into());
-        Ok(Engine {
-            database: GuardedDatabase(Some(database)),
-            file,
-            files,
-            directory,
-            catalog: catalog.into(),
-            levels,
-        })
+        let database = GuardedDatabase(Some(guarded(|| open_database(&file, page_cache_bytes(options)))?));
+        let (files, directory) = (self.files.clone(), self.directory.clone());
+        Ok(Engine { database, file, files, directory, catalog: catalog.into() })
     }
 
-    /// The catalog as of the last commit; `None` before format 4.
-    pub fn catalog(&self) -> MutexGuard<'_, Option<Arc<Catalog>>> {
+    /// Creates a store without groups under the temporary name. Its files get other numbers than this one's.
+    pub fn create_empty(&self, options: StoreOptions) -> Result<Engine, StoreError> {
+        let empty = self.create_copy(options)?;
+        *empty.catalog() = Arc::default();
+        guarded(|| create_tables(&empty.database, &empty.directory)).map(|()| empty)
+    }
+
+    /// The catalog as of the last commit.
+    pub fn catalog(&self) -> MutexGuard<'_, Arc<Catalog>> {
         self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The levels as of the last commit.
-    pub fn levels(&self) -> MutexGuard<'_, Levels> {
-        self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Length of the file.
@@ -172,11 +179,9 @@ impl Engine {
     /// Returns [`DiskError::NoSpace`] unless there is surely space for `rows` changed rows with `value_bytes` of
     /// keys and values. Every row may touch a page of its own in both tables, pages are rewritten at new places,
     /// and a long value may take twice its length.
-    ///
-    /// Otherwise returns the number of further short rows that there is space for.
-    pub fn check_space(&self, rows: u64, value_bytes: u64) -> Result<u64, StoreError> {
+    pub fn check_space(&self, rows: u64, value_bytes: u64) -> Result<(), StoreError> {
         let required = required_bytes(rows, value_bytes, self.file.len()?);
-        Ok(self.files.free_bytes()?.checked_sub(required).ok_or(DiskError::NoSpace)? / ROW_REWRITE_BYTES)
+        if self.files.free_bytes()? < required { Err(DiskError::NoSpace.into()) } else { Ok(()) }
     }
 
     /// The most bytes that [`on_reserve`] accepts now.
@@ -205,8 +210,8 @@ pub(super) fn on_reserve<T>(
 }
 
 /// The indexes and filters of runs get half of the cache.
-fn page_cache_bytes(options: StoreOptions, expects_runs: bool) -> usize {
-    if expects_runs { options.cache_bytes / 2 } else { options.cache_bytes }
+fn page_cache_bytes(options: StoreOptions) -> usize {
+    options.cache_bytes / 2
 }
 
 /// Free space that is required before a transaction begins, see [`Engine::check_space`].
@@ -219,44 +224,35 @@ pub(super) fn required_bytes(rows: u64, value_bytes: u64, file_bytes: u64) -> u6
 
 /// Creates an empty database under a temporary name, and renames it once it is durable. After a crash before its
 /// first commit, the engine may be unable to open the file.
-fn create(files: &Arc<dyn Files>) -> Result<(), StoreError> {
+fn create(files: &Arc<dyn Files>, directory: &RunDirectory) -> Result<(), StoreError> {
     let database = open_database(&files.create(NEW_STATE_FILE)?, 0)?;
-    let write = begin_write(&database)?;
-    old::create_tables(&write)?;
-    write_format(&write, Format::First)?;
-    write.commit().map_err(engine_error)?;
+    create_tables(&database, directory)?;
     database.close().map_err(engine_error)?;
     Ok(files.rename(NEW_STATE_FILE, STATE_FILE)?)
 }
 
-pub(super) fn write_format(write: &WriteTransaction, format: Format) -> Result<(), StoreError> {
+/// Commits the tables of a store without groups.
+fn create_tables(database: &Database, directory: &RunDirectory) -> Result<(), StoreError> {
+    let write = begin_write(database)?;
+    write_format(&write)?;
+    Catalog::create(&write, directory)?;
+    write.commit().map_err(engine_error)
+}
+
+pub(super) fn write_format(write: &WriteTransaction) -> Result<(), StoreError> {
     let mut table = write.open_table(META).map_err(engine_error)?;
-    table.insert(FORMAT_KEY, format as u32).map_err(engine_error)?;
+    table.insert(FORMAT_KEY, FORMAT).map_err(engine_error)?;
     Ok(())
 }
 
-/// Returns the format of the database.
-pub(super) fn read_format(read: &ReadTransaction) -> Result<Format, StoreError> {
-    format_in(&read.open_table(META).map_err(engine_error)?)
-}
-
-fn format_in(meta: &impl ReadableTable<&'static str, u32>) -> Result<Format, StoreError> {
-    let found = meta.get(FORMAT_KEY).map_err(engine_error)?;
-    let found = found.ok_or_else(|| corrupt("it does not say which format it has".into()))?.value();
-    let [.., newest] = Format::ALL;
-    let unsupported =
-        || StoreError::UnsupportedFormat { file: STATE_FILE.into(), found, supported: newest as u32 };
-    Format::ALL.into_iter().find(|format| *format as u32 == found).ok_or_else(unsupported)
-}
-
-/// Raises the database's format to `allowed`, if it is lower. Returns the previous format.
-pub(super) fn raise_format(write: &WriteTransaction, allowed: Format) -> Result<Format, StoreError> {
-    let mut meta = write.open_table(META).map_err(engine_error)?;
-    let found = format_in(&meta)?;
-    if found < allowed {
-        meta.insert(FORMAT_KEY, allowed as u32).map_err(engine_error)?;
+/// Returns the format of the database, if this release knows it.
+fn read_format(read: &ReadTransaction) -> Result<u32, StoreError> {
+    let meta = read.open_table(META).map_err(engine_error)?;
+    let found = meta.get(FORMAT_KEY).map_err(engine_error)?.map(|found| found.value());
+    match found.ok_or_else(|| corrupt("it does not say which format it has".into()))? {
+        found @ 1..=FORMAT => Ok(found),
+        found => Err(StoreError::UnsupportedFormat { file: STATE_FILE.into(), found, supported: FORMAT }),
     }
-    Ok(found)
 }
 
 fn open_database(file: &Arc<dyn File>, cache_bytes: usize) -> Result<Database, StoreError> {
@@ -272,38 +268,27 @@ fn begin_write(database: &Database) -> Result<WriteTransaction, StoreError> {
     Ok(write)
 }
 
-/// Writes changes whose keys ascend; a change without a value removes its key. `replaced` gets the tag and the key
-/// of each change that had a previous value, and that value.
+/// Inserts new keys that ascend.
 ///
 /// Many new keys fall between the same two old ones, such as the blocks of a file. A cursor builds
 /// their pages once, where single inserts would each search the tree and rewrite a page.
-pub(super) fn write_sorted<K: Key + 'static, Tag>(
-    table: &mut Table<'_, K, &'static [u8]>,
-    changes: impl Iterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>, Tag)>,
-    mut replaced: impl FnMut(Tag, &[u8], &[u8]) -> Result<(), StoreError>,
+pub(super) fn insert_sorted<'a>(
+    table: &mut KeyedTable<'_>,
+    entries: impl Iterator<Item = (TableKey, &'a [u8])>,
 ) -> Result<(), StoreError> {
-    let (mut changes, mut new_keys) = (changes.peekable(), 0);
-    while let Some((key, value, tag)) = changes.next() {
-        let old = match value {
-            Some(value) => table.insert(K::from_bytes(key.as_ref()), value.as_ref()),
-            None => table.remove(K::from_bytes(key.as_ref())),
-        };
-        if let Some(old) = old.map_err(engine_error)? {
-            replaced(tag, key.as_ref(), old.value())?;
-            new_keys = 0;
-            continue;
-        }
-        new_keys += 1;
-        if new_keys == CURSOR_AFTER_KEYS {
-            new_keys = 0;
-            let mut gap =
-                table.lower_bound_mut(Bound::Excluded(K::from_bytes(key.as_ref()))).map_err(engine_error)?;
-            while let Some((key, Some(value), _)) = changes.peek() {
-                match gap.insert_before(K::from_bytes(key.as_ref()), value.as_ref()) {
+    let (mut entries, mut single_keys) = (entries.peekable(), 0);
+    while let Some((key, value)) = entries.next() {
+        table.insert(&key, value).map_err(engine_error)?;
+        single_keys += 1;
+        if single_keys == CURSOR_AFTER_KEYS {
+            single_keys = 0;
+            let mut gap = table.lower_bound_mut(Bound::Excluded(&key)).map_err(engine_error)?;
+            while let Some((key, value)) = entries.peek() {
+                match gap.insert_before(key, *value) {
                     Err(CursorError::UnorderedKey) => break,
                     inserted => inserted.map_err(engine_error)?,
                 }
-                changes.next();
+                entries.next();
             }
             gap.close().map_err(engine_error)?;
         }

@@ -1,29 +1,8 @@
-//! The formats of the state store, and the encodings that they share. See `docs/internals/state-format.md`.
+//! The encodings that the parts of the state store share. See `docs/internals/state-format.md`.
 
 use types::GroupId;
 
 use crate::{GroupState, RowMeta, StoreError, store::engine::corrupt};
-
-/// Version of the state file's layout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Format {
-    /// The layout of commit b7708da. A new file has it.
-    First = 1,
-    /// Adds the packed history. Rows that format 1 wrote stay where they are.
-    PackedHistory = 2,
-    /// Adds the levels of scattered changes, and the usage of each group. No row moves.
-    Levels = 3,
-    /// Has the rows and the history in sorted files. The tables of the other formats are copied, and then deleted.
-    Sorted = 4,
-    /// Has the long values in files too. The table `values` is copied, and then deleted.
-    ValueFiles = 5,
-}
-
-impl Format {
-    /// All formats that this build reads, the newest last.
-    pub(super) const ALL: [Format; 5] =
-        [Format::First, Format::PackedHistory, Format::Levels, Format::Sorted, Format::ValueFiles];
-}
 
 /// Bytes of an encoded [`GroupState`], without checksum.
 pub(crate) const STATE_BYTES: usize = 56;
@@ -34,14 +13,14 @@ pub(super) type TableKey = [u8; 24];
 /// The name of a value that is not inline. New places ascend, and a value keeps its place when it is moved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
-    /// Before format 5: the revision that wrote the value, or that of the snapshot that contained it.
+    /// The highest number, or a revision if release 0.7.0 has migrated the value from an earlier format.
     pub revision: u64,
     /// Distinguishes values of the same revision.
     pub number: u64,
 }
 
 impl Place {
-    /// The lowest place that format 5 assigns. It is above all places of earlier formats.
+    /// The lowest place that this release assigns. It is above all migrated places.
     pub const FIRST_NEW: Place = Place { revision: u64::MAX, number: 0 };
 
     /// An encoding that sorts like the places.
@@ -75,26 +54,9 @@ pub(super) struct Head {
     pub place: Option<Place>,
 }
 
-/// Key in the `rows` table: the group big-endian, then the key.
-pub(super) fn row_key(group: GroupId, key: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(8 + key.len());
-    bytes.extend_from_slice(&group.0.to_be_bytes());
-    bytes.extend_from_slice(key);
-    bytes
-}
-
 /// The error for a damaged row.
-pub(super) fn corrupt_row(row_key: &[u8], reason: &str) -> StoreError {
-    let (group, key) = row_key.split_at_checked(8).unwrap_or((&[], row_key));
-    let shown = &key[..key.len().min(64)];
-    corrupt(format!("row {} of group {}: {reason}", shown.escape_ascii(), group_text(group)))
-}
-
-fn group_text(bytes: &[u8]) -> String {
-    match bytes.try_into() {
-        Ok(bytes) => u64::from_be_bytes(bytes).to_string(),
-        Err(_) => "unknown".to_owned(),
-    }
+pub(super) fn corrupt_row(group: GroupId, key: &[u8], reason: &str) -> StoreError {
+    corrupt(format!("row {} of group {group}: {reason}", key[..key.len().min(64)].escape_ascii()))
 }
 
 pub(super) fn checksum(row_key: &[u8], fields: &[u8]) -> u32 {

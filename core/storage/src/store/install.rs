@@ -11,8 +11,6 @@ use crate::{
     snapshot::{HEADER_BYTES, PIECE_BYTES_MAX, RowSink, SnapshotDecoder, piece_bytes},
     store::{
         engine::{on_reserve, required_bytes},
-        format::Format,
-        old,
         runs::{self, Sizes},
         shrink::Slot,
         view::View,
@@ -176,7 +174,6 @@ pub struct InstallJob {
     pub(super) segments: Arc<SegmentFiles>,
     pub(super) staged: StagedSnapshot,
     pub(super) state: GroupState,
-    pub(super) allowed: Format,
     pub(super) sizes: Sizes,
     pub(super) number: u64,
 }
@@ -219,13 +216,10 @@ impl InstallJob {
         let sum = self.staged.decoder.sum();
         let engine = self.slot.engine();
         engine.directory.remove_unused()?;
-        let replace = || match self.allowed {
-            Format::Sorted | Format::ValueFiles => {
-                runs::commit(&View::open(engine.clone())?, (self.allowed, self.sizes), |commit| {
-                    commit.install(self)
-                })
-            }
-            _ => old::install(self, &engine),
+        let replace = || {
+            runs::commit(&View::open(engine.clone())?, self.sizes, |commit| {
+                commit.replace_group(group, self.state, |insert| self.read_rows(insert))
+            })
         };
         if self.staged.is_small() {
             on_reserve(&*engine.files, self.staged.pages_bytes, replace)?;
@@ -242,7 +236,7 @@ impl InstallJob {
     }
 
     /// Reads the staged pieces, and passes their rows on in key order.
-    pub(super) fn read_rows(&self, insert: RowSink<'_>) -> Result<(), StoreError> {
+    fn read_rows(&self, insert: RowSink<'_>) -> Result<(), StoreError> {
         let mut decoder = SnapshotDecoder::new(self.staged.group);
         let mut offset = 0;
         while offset < self.staged.file_bytes {

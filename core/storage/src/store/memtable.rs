@@ -83,8 +83,8 @@ impl StoredRow {
 pub(super) enum Value {
     /// The value is in memory. If the row is in a memtable, the next checkpoint writes it.
     Held(Bytes),
-    /// The value is in a value file, or in the table `values`. In a memtable, the row was moved from another key, which this memtable
-    /// deletes or replaces.
+    /// The value is in a value file. In a memtable, the row was moved from another key, which this memtable deletes
+    /// or replaces.
     Placed(Place),
     /// The value of a version is still in the file that had the replaced row.
     InFile(FileValue),
@@ -107,7 +107,7 @@ pub(super) struct GroupMemtable {
     /// State after the last entry; `None` before the first entry ended.
     pub state: Option<GroupState>,
     pub changes: Table<Entry>,
-    /// Set if it has moved. Removed rows of the history have a deletion only if an old format or a place needs it.
+    /// Set if it has moved. Removed rows of the history have a deletion only if a place needs it.
     pub boundary: Option<Boundary>,
     /// Change of the history's size, in bytes.
     pub history_growth: i64,

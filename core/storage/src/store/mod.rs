@@ -17,6 +17,7 @@ mod backward;
 mod beside;
 mod boundary;
 mod checkpoint;
+mod convert;
 pub(crate) mod engine;
 mod fork;
 pub(crate) mod format;
@@ -27,7 +28,6 @@ mod lent;
 mod lookups;
 mod memtable;
 mod notes;
-pub(crate) mod old;
 mod places;
 pub(crate) mod range;
 mod reclaim;
@@ -53,11 +53,10 @@ use types::{GroupId, Limits, LogPosition};
 
 pub use beside::Checkpoint;
 pub use checkpoint::{CheckpointDone, CheckpointJob};
+pub use convert::OldStore;
 pub use engine::STATE_FILE;
-pub use format::Format;
 pub use install::{InstallDone, InstallJob, StagedSnapshot};
 pub use lent::LentRows;
-pub use old::Migration;
 pub use reclaim::{ReclaimDone, ReclaimJob};
 pub use runs::exercise_decoders;
 pub use scrub::ScrubJob;
@@ -73,9 +72,6 @@ use memtable::Memtable;
 use notes::ChangeNotes;
 use shrink::Slot;
 use view::View;
-
-/// Typical memory of a changed key in a memtable, with its history, in bytes.
-const CHANGED_KEY_BYTES: u64 = 512;
 
 /// Options of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,8 +112,6 @@ pub struct Store {
     shrinking: Option<u64>,
     /// The group whose entry is being applied: its rows may have changed, but its state is not set yet.
     applying: Option<GroupId>,
-    /// Newest format that jobs may give the state file.
-    allowed: Format,
     /// See [`Store::expect_memtables_of`].
     full_memtable_bytes: u64,
     /// See [`Store::place_values_above`].
@@ -146,7 +140,7 @@ impl Store {
     /// Opens the store in this directory, or creates one. Removes files of interrupted starts and snapshots.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] and [`StoreError::UnsupportedFormat`] change nothing.
+    /// [`StoreError::Corrupt`], [`StoreError::UnsupportedFormat`] and [`StoreError::OldFormat`] change nothing.
     pub fn open(files: Arc<dyn Files>, options: StoreOptions) -> Result<Store, StoreError> {
         let names = files.list()?;
         names.iter().filter(|name| install::is_staging_file(name)).try_for_each(|name| files.remove(name))?;
@@ -154,7 +148,6 @@ impl Store {
         let engine = Arc::new(Engine::open(files, options)?);
         let view = Arc::new(View::open(engine.clone())?);
         Ok(Store {
-            allowed: view.format(),
             segments,
             touched: BTreeSet::new(),
             notes: BTreeMap::new(),
@@ -179,11 +172,6 @@ impl Store {
         })
     }
 
-    /// Lets later checkpoints and installations raise the state file to this format. A format is never lowered.
-    pub fn allow_format(&mut self, format: Format) {
-        self.allowed = self.allowed.max(format);
-    }
-
     /// Names the size of the memtable at which the owner begins a checkpoint, in bytes. It decides the sizes of files.
     pub fn expect_memtables_of(&mut self, bytes: u64) {
         self.full_memtable_bytes = bytes;
@@ -198,25 +186,15 @@ impl Store {
         self.inline_bytes_max = bytes;
     }
 
-    /// Returns the sizes of each group's rows at the last checkpoint; `None` before [`Format::Levels`].
-    pub fn usage(&self) -> Option<&BTreeMap<GroupId, DiskUsage>> {
+    /// Returns the sizes of each group's rows at the last checkpoint.
+    pub fn usage(&self) -> &BTreeMap<GroupId, DiskUsage> {
         self.view().usage()
     }
 
     /// Whether a checkpoint has work besides the changed rows: it would remove segment files, make repairs durable,
-    /// remove deletions that slow down scans, begin the migration, or free space.
+    /// or free space.
     pub fn wants_checkpoint(&self) -> bool {
-        self.active.releases_segments
-            || self.segments.wants_checkpoint()
-            || self.deleted_from().is_some()
-            || self.allowed >= Format::Sorted
-                && (self.format() < self.allowed && self.view().groups().next().is_some()
-                    || self.frees_space())
-    }
-
-    /// Returns the format of the state file at the last checkpoint.
-    pub fn format(&self) -> Format {
-        self.view().format()
+        self.active.releases_segments || self.segments.wants_checkpoint() || self.frees_space()
     }
 
     /// Returns the groups with a state, in order.
@@ -295,10 +273,10 @@ impl Store {
         }
         let memtable = self.active.remove_group(group);
         // A group's rows are neighbours, so they share their pages.
-        let usage = self.usage().map(|usage| usage.get(&group).copied().unwrap_or_default());
-        let pages_bytes = usage.map_or(u64::MAX, |usage| 2 * usage.state_file_bytes());
+        let usage = self.usage().get(&group).copied().unwrap_or_default();
+        let pages_bytes = 2 * usage.state_file_bytes();
         let bytes = (memtable.changes() * ROW_REWRITE_BYTES).min(pages_bytes) + 2 * memtable.bytes();
-        Some(CheckpointJob { small_bytes: Some(bytes), deleted_from: None, ..self.freeze(memtable) })
+        Some(CheckpointJob { small_bytes: Some(bytes), ..self.freeze(memtable) })
     }
 
     fn freeze(&mut self, memtable: Memtable) -> CheckpointJob {
@@ -312,10 +290,7 @@ impl Store {
             slot: self.slot.clone(),
             segments: self.segments.clone(),
             frozen: memtable,
-            checkpoint_rows: (self.full_memtable_bytes / CHANGED_KEY_BYTES).max(1),
-            deleted_from: self.deleted_from().cloned(),
             merges: Box::new(self.merge_order()),
-            allowed: self.allowed,
             small_bytes: None,
             number,
         }
@@ -362,7 +337,7 @@ impl Store {
         Checkpoint(self.view().clone())
     }
 
-    /// Like [`Store::checkpoint`], for a reader that may be slow. From format 5 on, it keeps only the files that these
+    /// Like [`Store::checkpoint`], for a reader that may be slow. It keeps only the files that these
     /// groups have now. It has the states of all groups, and a read of another group's rows panics.
     pub fn checkpoint_of(&self, groups: &[GroupId]) -> Checkpoint {
         Checkpoint(self.view().only(groups))
@@ -421,7 +396,7 @@ impl Store {
         self.installing.insert(group, number);
         self.check_invariants();
         let (slot, segments) = (self.slot.clone(), self.segments.clone());
-        Ok(InstallJob { slot, segments, staged, state, allowed: self.allowed, sizes: self.sizes(), number })
+        Ok(InstallJob { slot, segments, staged, state, sizes: self.sizes(), number })
     }
 
     /// Ends an installation. The group now has the state of the snapshot.
@@ -506,7 +481,7 @@ impl Store {
     fn replace_view(&mut self, job: u64, view: View) {
         assert!(job > self.job_finished, "jobs are finished in the order in which they were begun");
         self.job_finished = job;
-        let skipped = self.view().runs.as_ref().and_then(runs::RunReader::skipped_deletions);
+        let skipped = self.view().runs.skipped_deletions();
         self.skipped_deletions = skipped.or(self.skipped_deletions.take());
         self.view = Some(Arc::new(view));
         self.check_invariants();

@@ -1,6 +1,6 @@
 //! Scans of a checkpoint.
 
-use super::{boundary::Share, key::Key, memtable::StoredRow, old::OldRows, runs::RunScan};
+use super::{boundary::Share, key::Key, memtable::StoredRow, runs::RunScan};
 use crate::StoreError;
 
 /// A verified row of a checkpoint.
@@ -20,14 +20,10 @@ impl ViewRow {
 /// Rows of one group in key order.
 pub(crate) struct ViewRange {
     pub(super) runs: Option<RunScan>,
-    pub(super) old: Option<Box<OldRows>>,
 }
 
 impl ViewRange {
     pub(crate) fn next(&mut self) -> Result<Option<ViewRow>, StoreError> {
-        match &mut self.old {
-            Some(old) => old.next_under(&mut self.runs),
-            None => self.runs.as_mut().map_or(Ok(None), RunScan::next_row),
-        }
+        self.runs.as_mut().map_or(Ok(None), RunScan::next_row)
     }
 }

@@ -1,7 +1,4 @@
 //! Background work in short jobs, outside the node's loop: the removal of a deleted group, and the merges of runs.
-//!
-//! A group's state is removed last. While any of its rows may be left, [`Store::groups`] lists the group, so that
-//! removal continues after a restart.
 
 use std::{fmt, sync::Arc};
 
@@ -10,17 +7,16 @@ use types::GroupId;
 use super::{
     Store,
     engine::{ROW_REWRITE_BYTES, on_reserve},
-    old,
     runs::{self, MergeOrder, Sizes, WasteLimit},
     shrink::Slot,
     view::View,
 };
 use crate::{DiskError, StoreError, segments::SegmentFiles};
 
-/// Rows that one job removes. It bounds how long a checkpoint waits behind the job.
-const ROWS_PER_JOB: usize = 1_024;
+/// Rows of the catalog and of embedded files for which the removal of a group wants space.
+const REMOVED_ROWS: u64 = 1_024;
 /// The same on a full disk.
-const ROWS_ON_RESERVE: usize = 128;
+const REMOVED_ROWS_ON_RESERVE: u64 = 128;
 
 /// Job that frees space, and changes no row of a living group. Jobs of one store run one at a time, in the order in
 /// which they were begun.
@@ -62,29 +58,26 @@ impl ReclaimJob {
                 return Ok(ReclaimDone { number: self.number, removed: None, view });
             }
         };
-        let format = engine.catalog().as_ref().map(|catalog| catalog.format);
-        let remove = |rows| match format {
-            Some(format) => runs::commit(&View::open(engine.clone())?, (format, sizes), |commit| {
-                commit.remove_some(group, rows)
-            }),
-            None => old::remove_some(&engine, group, rows),
+        let remove = || {
+            runs::commit(&View::open(engine.clone())?, sizes, |commit| {
+                commit.remove_group(group);
+                Ok(())
+            })
         };
-        let over = match engine.check_space(ROWS_PER_JOB as u64, 0) {
+        match engine.check_space(REMOVED_ROWS, 0) {
             Err(StoreError::Disk(DiskError::NoSpace)) => {
-                on_reserve(&*engine.files, ROWS_ON_RESERVE as u64 * ROW_REWRITE_BYTES, || {
-                    remove(ROWS_ON_RESERVE)
-                })?
+                on_reserve(&*engine.files, REMOVED_ROWS_ON_RESERVE * ROW_REWRITE_BYTES, remove)?;
             }
-            checked => checked.and_then(|_| remove(ROWS_PER_JOB))?,
-        };
+            checked => checked.and_then(|()| remove())?,
+        }
         let view = View::open(engine)?;
-        self.segments.sweep(&view, over)?;
-        Ok(ReclaimDone { number: self.number, removed: over.then_some(group), view: Some(Box::new(view)) })
+        self.segments.sweep(&view, true)?;
+        Ok(ReclaimDone { number: self.number, removed: Some(group), view: Some(Box::new(view)) })
     }
 }
 
 impl Store {
-    /// Begins to remove durable rows of a forgotten group. Several jobs may be needed. `None` if such a job is
+    /// Begins to remove durable rows of a forgotten group. `None` if such a job is
     /// running, or if a running checkpoint or installation may still write rows of the group.
     pub fn begin_reclaim(&mut self, group: GroupId) -> Option<ReclaimJob> {
         if self.reclaiming.is_some() || self.frozen.is_some() || self.installing.contains_key(&group) {
@@ -93,8 +86,7 @@ impl Store {
         Some(self.begin_work(Work::Remove(group, self.sizes())))
     }
 
-    /// Begins the next step of the merges and of the migration, if any is due and no checkpoint or shrink is running.
-    /// Forgotten groups must be removed first: the migration would take their remains for damage.
+    /// Begins the next step of the merges, if any is due and no checkpoint or shrink is running.
     pub fn begin_merge(&mut self) -> Option<ReclaimJob> {
         if self.reclaiming.is_some() || self.frozen.is_some() || self.shrinking.is_some() {
             return None;
@@ -102,8 +94,8 @@ impl Store {
         let full_below = if self.room.is_short { u64::MAX } else { self.full_merge_below };
         let (view, limit) =
             (self.view(), WasteLimit { is_quiet: self.is_quiet, full_below, ..WasteLimit::BUSY });
-        let runs = view.runs.as_ref()?;
-        let is_due = runs.totals.has_work(limit) || view.engine().directory.has_unused();
+        let runs = &view.runs;
+        let is_due = runs.totals.wants_merge(limit) || view.engine().directory.has_unused();
         // The shrink after a full merge must get its turn beside a steady load.
         if self.full_merge_below > 0 && !self.is_merging() {
             return None;
@@ -113,18 +105,12 @@ impl Store {
             return None;
         }
         self.skipped_deletions = None;
-        let order = MergeOrder { limit, deletions, migrates: true, ..self.merge_order() };
+        let order = MergeOrder { limit, deletions, ..self.merge_order() };
         Some(self.begin_work(Work::Merge(Box::new(order))))
     }
 
     pub(super) fn merge_order(&self) -> MergeOrder {
-        MergeOrder {
-            sizes: self.sizes(),
-            room: self.room,
-            limit: WasteLimit::BUSY,
-            deletions: None,
-            migrates: false,
-        }
+        MergeOrder { sizes: self.sizes(), room: self.room, limit: WasteLimit::BUSY, deletions: None }
     }
 
     /// Makes merges rewrite the present files wherever that frees space.
@@ -149,7 +135,7 @@ impl Store {
         ReclaimJob { slot: self.slot.clone(), segments: self.segments.clone(), work, number }
     }
 
-    /// Ends a job. Returns the group that it has removed, if none of its rows is left.
+    /// Ends a job. Returns the group that it has removed, if any.
     ///
     /// # Panics
     /// If the job was not begun here, or a job begun before it has not been finished.

@@ -59,13 +59,8 @@ impl Checkpoint {
         &*self.0.engine().file
     }
 
-    pub(crate) fn has_runs(&self) -> bool {
-        self.0.runs.is_some()
-    }
-
     pub(crate) fn scrub_catalog(&self, reads: &mut MeteredReads) -> Result<(), StoreError> {
-        let Some(runs) = &self.0.runs else { return Ok(()) };
-        guarded(|| runs.catalog.verify(self.0.transaction().0)).map(|bytes| reads.count(bytes))
+        guarded(|| self.0.runs.catalog.verify(self.0.transaction().0)).map(|bytes| reads.count(bytes))
     }
 
     /// Verifies the next files of a group. Returns the position of the rest.
@@ -75,7 +70,7 @@ impl Checkpoint {
         reads: &mut MeteredReads,
         damaged: &mut Vec<(String, u64)>,
     ) -> Option<RunPosition> {
-        self.0.runs.as_ref()?.scrub(from, reads, damaged)
+        self.0.runs.scrub(from, reads, damaged)
     }
 
     pub(crate) fn group_after(&self, last: Option<GroupId>) -> Option<GroupId> {

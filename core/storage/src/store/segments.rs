@@ -74,16 +74,12 @@ impl Store {
     }
 
     /// The size of a group's batches, without reading the disk. Removed batches count until the checkpoint that frees
-    /// them. `None` if segment files exist, and the state file does not record their sizes.
-    pub fn segment_bytes(&self, group: GroupId) -> Option<u64> {
-        let stored = match self.usage() {
-            Some(usage) => usage.get(&group).map_or(0, |usage| usage.segment_bytes),
-            None if self.segments.has_had_files() => return None,
-            None => 0,
-        };
+    /// them.
+    pub fn segment_bytes(&self, group: GroupId) -> u64 {
+        let stored = self.usage_of(group).segment_bytes;
         let memtables = self.frozen(group).into_iter().chain([&self.active]);
         let own = memtables.filter_map(|memtable| memtable.groups.get(&group));
-        Some(stored + own.map(|own| own.tails.batch_bytes()).sum::<u64>())
+        stored + own.map(|own| own.tails.batch_bytes()).sum::<u64>()
     }
 
     /// Whether a group has batches that wait for the next checkpoint.

@@ -20,7 +20,6 @@ use crate::{
         engine::{
             Engine, NEW_STATE_FILE, STATE_FILE, engine_error, guarded, lacks_room, on_reserve, write_format,
         },
-        old,
         runs::{CATALOG, CHUNKS},
         view::View,
     },
@@ -47,10 +46,6 @@ impl Slot {
 
     fn lock(&self) -> MutexGuard<'_, Arc<Engine>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub fn options(&self) -> StoreOptions {
-        self.options
     }
 
     pub fn engine(&self) -> Arc<Engine> {
@@ -151,7 +146,7 @@ impl ShrinkJob {
         }
         if self.releases_pages {
             match old.check_space(0, 0) {
-                Ok(_) => guarded(|| old.begin_write()?.commit().map_err(engine_error))?,
+                Ok(()) => guarded(|| old.begin_write()?.commit().map_err(engine_error))?,
                 Err(StoreError::Disk(DiskError::NoSpace)) => {}
                 Err(error) => return Err(error),
             }
@@ -222,20 +217,13 @@ fn copy(old: &Arc<Engine>, options: StoreOptions, leaves_bytes: u64) -> Result<O
 fn copy_tables(old: &Arc<Engine>, write: &WriteTransaction, leaves_bytes: u64) -> Result<bool, StoreError> {
     let view = View::open(old.clone())?;
     let mut room = SpaceMonitor { engine: old, leaves_bytes, copied_bytes: 0 };
-    write_format(write, view.format())?;
+    write_format(write)?;
     let (read, _) = view.transaction();
-    let tables =
-        view.value_table.iter().map(|_| old::VALUES).chain(view.runs.iter().flat_map(|_| [CATALOG, CHUNKS]));
-    for table in tables {
-        if !copy_table(read, write, table, &mut room)? {
-            return Ok(false);
-        }
-    }
-    view.old.as_ref().map_or(Ok(true), |tables| old::copy_tables(read, write, tables.format, &mut room))
+    Ok(copy_table(read, write, CATALOG, &mut room)? && copy_table(read, write, CHUNKS, &mut room)?)
 }
 
 /// Copies one table. Returns false if the disk became too full.
-pub(super) fn copy_table<K: Key + 'static>(
+fn copy_table<K: Key + 'static>(
     read: &ReadTransaction,
     write: &WriteTransaction,
     table: TableDefinition<'_, K, &'static [u8]>,
@@ -255,7 +243,7 @@ pub(super) fn copy_table<K: Key + 'static>(
 }
 
 /// Checks the free space from time to time.
-pub(super) struct SpaceMonitor<'a> {
+struct SpaceMonitor<'a> {
     engine: &'a Engine,
     leaves_bytes: u64,
     copied_bytes: u64,

@@ -1,7 +1,7 @@
 //! The disk space that the store has, and the space that its jobs need.
 
 use super::{
-    DiskUsage, Store,
+    Store,
     engine::required_bytes,
     memtable::Memtable,
     runs::{COPIED_BYTES_MAX, Sizes, Totals},
@@ -22,7 +22,7 @@ pub struct DiskRoom {
     pub is_short: bool,
 }
 
-/// The most bytes that a checkpoint from format 4 on writes for a deleted row: its deletion, its event and its version.
+/// The most bytes that a checkpoint writes for a deleted row: its deletion, its event and its version.
 pub fn deletion_bytes(key_bytes: usize, value_bytes: u64) -> u64 {
     /// Lengths, revisions, hashes and filters of these three rows, and the history's prefixes of the key.
     const ROWS_BYTES: u64 = 160;
@@ -42,7 +42,7 @@ impl Store {
     }
 
     pub(super) fn totals(&self) -> Totals {
-        self.view().runs.as_ref().map(|runs| runs.totals).unwrap_or_default()
+        self.view().runs.totals
     }
 
     pub(super) fn sizes(&self) -> Sizes {
@@ -84,12 +84,10 @@ impl Store {
 
     /// The space of a checkpoint, and of the merges that free its deleted rows.
     fn required_bytes(&self, rows: u64, bytes: u64) -> u64 {
-        required_bytes(rows, bytes, self.file_bytes())
-            + self.view().runs.as_ref().map_or(0, |runs| runs.totals.merge_bytes)
+        required_bytes(rows, bytes, self.file_bytes()) + self.totals().merge_bytes
     }
 
     /// Returns the size of all rows in the state file, if they are few enough that a shorter copy may be worthwhile.
-    /// The size is 0 if it is unknown.
     pub fn sparse_file_rows_bytes(&self) -> Option<u64> {
         let bytes = self.rows_bytes();
         shrink::has_lost_data(self.file_bytes(), bytes).then_some(bytes)
@@ -105,12 +103,9 @@ impl Store {
         self.file_bytes().saturating_sub(self.view().hole_bytes)
     }
 
-    /// Returns the size of the rows in the state file at the last checkpoint; 0 before [`crate::Format::Levels`].
+    /// Returns the size of the rows in the state file at the last checkpoint.
     pub fn rows_bytes(&self) -> u64 {
-        match &self.view().runs {
-            Some(runs) => runs.catalog.old_bytes.max(runs.totals.table_bytes),
-            None => self.usage().map_or(0, |usage| usage.values().map(DiskUsage::state_file_bytes).sum()),
-        }
+        self.totals().table_bytes
     }
 
     /// Returns the free space that the disk must have for a checkpoint of all changes in memory, in bytes.

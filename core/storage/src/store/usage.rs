@@ -1,4 +1,4 @@
-//! The bytes that each kind of a group's state takes on disk. From format 3 on, each job keeps them current.
+//! The bytes that each kind of a group's state takes on disk. Each job keeps them current.
 
 use std::{iter::Sum, ops::Add};
 
@@ -122,8 +122,9 @@ impl Store {
         self.usage_of(group).data_bytes.saturating_sub(state.bytes + state.keys * ROW_BYTES)
     }
 
-    fn usage_of(&self, group: GroupId) -> DiskUsage {
-        self.usage().and_then(|usage| usage.get(&group)).copied().unwrap_or_default()
+    /// The sizes of a group at the last checkpoint.
+    pub fn usage_of(&self, group: GroupId) -> DiskUsage {
+        self.usage().get(&group).copied().unwrap_or_default()
     }
 
     fn memtables_of(&self, group: GroupId) -> impl Iterator<Item = &Memtable> {

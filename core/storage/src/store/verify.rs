@@ -30,16 +30,12 @@ impl View {
                 }
             }
         }
-        let values =
-            self.runs.as_ref().map_or(0, |runs| runs.count_values(group)) + self.count_table_values(group)?;
+        let values = self.runs.count_values(group);
         if values != placed {
             return Err(corrupt(format!("group {group} has {values} values for {placed} rows")));
         }
         sum.check(&self.state(group).unwrap_or_default()).map_err(|reason| damaged(&reason))?;
-        let runs = self.runs.as_ref().and_then(|runs| runs.group(group));
-        if self.usage().and_then(|usage| usage.get(&group)).is_some_and(|recorded| *recorded != usage)
-            || runs.is_some_and(|runs| runs.migration.is_none() && runs.live != live)
-        {
+        if self.runs.group(group).is_some_and(|own| own.usage != usage || own.live != live) {
             return Err(damaged("its recorded usage does not match its rows"));
         }
         Ok(sum.state_hash)

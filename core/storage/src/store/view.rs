@@ -11,17 +11,15 @@ use std::{
 
 use redb::{ReadTransaction, ReadableDatabase};
 use types::{GroupId, rows::RaftRow};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    backward::{self, Layer},
+    backward::Layer,
     boundary::{Boundary, NO_BOUNDARY},
-    engine::{Engine, engine_error, guarded, read_format},
-    format::{Format, Place, corrupt_row, row_key},
+    engine::{Engine, engine_error, guarded},
+    format::corrupt_row,
     lookups::{FoundRow, LookupCache},
     memtable::{StoredRow, Value},
-    old::{self, OldRows, OldTables, ValueTable},
-    range::ViewRange,
+    range::{ViewRange, ViewRow},
     runs::RunReader,
     usage::DiskUsage,
 };
@@ -29,15 +27,8 @@ use crate::{GroupState, Row, RowMeta, StoreError, work::StoreWork};
 
 /// The last durable checkpoint at some moment.
 pub(crate) struct View {
-    format: Format,
-    /// `None` once the migration to format 5 is complete.
-    pub(super) value_table: Option<ValueTable>,
-    /// `None` once the migration to format 4 is complete.
-    pub(super) old: Option<OldTables>,
-    /// `None` before format 4.
-    pub(super) runs: Option<RunReader>,
+    pub(super) runs: RunReader,
     states: BTreeMap<GroupId, GroupState>,
-    /// Empty before format 3.
     usage: BTreeMap<GroupId, DiskUsage>,
     /// Whether each group has records of keys, once a read has asked. Every write of an existing key looks for its
     /// record, and most groups have none.
@@ -66,23 +57,11 @@ impl View {
 
     fn open_unguarded(engine: Arc<Engine>) -> Result<View, StoreError> {
         let (read, catalog) = (engine.database.begin_read().map_err(engine_error)?, engine.catalog().clone());
-        let (format, old_format, (states, usage)) = match &catalog {
-            Some(catalog) => {
-                let groups = catalog.groups.iter().map(|(id, own)| ((*id, own.state), (*id, own.usage)));
-                (catalog.format, catalog.old_format, groups.collect())
-            }
-            None => {
-                let format = read_format(&read)?;
-                (format, Some(format), old::read_groups(&read, format)?)
-            }
-        };
-        let has_value_table = catalog.as_ref().is_none_or(|catalog| catalog.has_value_table());
+        let groups = catalog.groups.iter().map(|(id, own)| ((*id, own.state), (*id, own.usage)));
+        let (states, usage): (BTreeMap<_, _>, BTreeMap<_, _>) = groups.collect();
         Ok(View {
-            format,
-            value_table: has_value_table.then(|| ValueTable::open(&read)).transpose()?,
-            old: old_format.map(|format| OldTables::open(&read, &engine, format)).transpose()?,
-            runs: catalog.map(|catalog| RunReader::open(&read, catalog)).transpose()?,
-            has_key_records: BTreeMap::keys(&states).map(|group| (*group, OnceLock::new())).collect(),
+            runs: RunReader::open(&read, catalog)?,
+            has_key_records: states.keys().map(|group| (*group, OnceLock::new())).collect(),
             states,
             usage,
             lookups: LookupCache::default(),
@@ -93,16 +72,12 @@ impl View {
     }
 
     /// A view that has the rows of only these groups, and keeps only their files. It is this view if that has no other
-    /// groups, or if a group needs the tables of an old format.
+    /// groups, or if redb cannot list their embedded files.
     pub(super) fn only(self: &Arc<View>, groups: &[GroupId]) -> Arc<View> {
-        let (Source::Transaction(_, engine), Some(runs)) = (&self.source, &self.runs) else {
-            return self.clone();
-        };
-        let Some(runs) = runs.only(&engine.directory, groups) else { return self.clone() };
+        let Source::Transaction(_, engine) = &self.source else { return self.clone() };
+        let Some(runs) = self.runs.only(&engine.directory, groups) else { return self.clone() };
         Arc::new(View {
-            value_table: None,
-            old: None,
-            runs: Some(runs),
+            runs,
             states: self.states.clone(),
             usage: self.usage.clone(),
             has_key_records: groups.iter().map(|group| (*group, OnceLock::new())).collect(),
@@ -135,12 +110,8 @@ impl View {
         self.file_bytes
     }
 
-    pub(super) fn format(&self) -> Format {
-        self.format
-    }
-
-    pub(super) fn usage(&self) -> Option<&BTreeMap<GroupId, DiskUsage>> {
-        (self.format >= Format::Levels).then_some(&self.usage)
+    pub(super) fn usage(&self) -> &BTreeMap<GroupId, DiskUsage> {
+        &self.usage
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
@@ -152,13 +123,7 @@ impl View {
     }
 
     pub(super) fn boundary(&self, group: GroupId) -> &Boundary {
-        self.runs.as_ref().and_then(|runs| runs.group(group)).map_or(&NO_BOUNDARY, |own| &own.boundary)
-    }
-
-    /// The old tables, if they have rows of the group.
-    pub(super) fn old_tables(&self, group: GroupId) -> Option<&OldTables> {
-        let awaits_copy = |runs: &RunReader| runs.group(group).is_some_and(|own| own.migration.is_some());
-        self.old.as_ref().filter(|_| self.runs.as_ref().is_none_or(awaits_copy))
+        self.runs.group(group).map_or(&NO_BOUNDARY, |own| &own.boundary)
     }
 
     /// Returns a key's row without its value. `revision` is 0, or the modification revision of a row of the history.
@@ -223,15 +188,7 @@ impl View {
         revision: u64,
     ) -> Result<Option<FoundRow>, StoreError> {
         self.begin_search(group);
-        if let Some(runs) = &self.runs
-            && let Some(newest) = runs.get(group, key, revision)?
-        {
-            return Ok(newest);
-        }
-        let Some(old) = self.old_tables(group) else { return Ok(None) };
-        let row = guarded(|| old.get(group, key, revision))?;
-        let row = row.filter(|row| !self.boundary(group).hides(key, row.meta.mod_revision));
-        Ok(row.map(|row| FoundRow { row, origin: None }))
+        self.runs.get(group, key, revision)
     }
 
     /// Returns a row with its verified value.
@@ -240,26 +197,16 @@ impl View {
             Value::Held(value) => value.to_vec(),
             Value::InFile(at) => at.read(&row.meta)?,
             Value::Placed(place) => {
-                let in_file =
-                    self.runs.as_ref().map_or(Ok(None), |runs| runs.value(group, *place, &row.meta))?;
-                in_file.map_or_else(|| self.load_from_table(group, key, &row.meta, *place), Ok)?
+                let value = self.runs.value(group, *place, &row.meta)?;
+                value.ok_or_else(|| corrupt_row(group, key, "its value is missing"))?
             }
         };
         Ok(row.meta.with_value(value))
     }
 
-    pub(super) fn load_from_table(
-        &self,
-        group: GroupId,
-        key: &[u8],
-        meta: &RowMeta,
-        place: Place,
-    ) -> Result<Vec<u8>, StoreError> {
-        let damaged = |reason| corrupt_row(&row_key(group, key), reason);
-        let value = self.value_table.as_ref().map_or(Ok(None), |table| table.get(group, place))?;
-        let value = value.ok_or_else(|| damaged("its value is missing"))?;
-        let is_intact = value.len() as u64 == meta.value_bytes && xxh3_64(&value) == meta.value_hash;
-        is_intact.then_some(value).ok_or_else(|| damaged("its value does not match its hash"))
+    /// Like [`View::load`], for the row of a scan.
+    pub(crate) fn row_at(&self, group: GroupId, at: &ViewRow) -> Result<Row, StoreError> {
+        self.load(group, at.key(), &at.row)
     }
 
     /// A group's rows from `start` to before `end`, in key order. `start` is not above `end`.
@@ -281,9 +228,7 @@ impl View {
         end: Option<&[u8]>,
     ) -> Result<ViewRange, StoreError> {
         self.begin_search(group);
-        let runs = self.runs.as_ref().map_or(Ok(None), |runs| runs.scan(boundary, group, start, end))?;
-        let old = self.old_tables(group).map(|old| old.range(group, start, end)).transpose()?;
-        Ok(ViewRange { runs, old: old.map(|range| OldRows::new(range, boundary)) })
+        Ok(ViewRange { runs: self.runs.scan(boundary, group, start, end)? })
     }
 
     /// Like [`View::range_after`], from the highest key down. The rows may include some before the boundary.
@@ -293,13 +238,9 @@ impl View {
         group: GroupId,
         start: &[u8],
         end: &[u8],
-    ) -> Result<Layer<'_>, StoreError> {
+    ) -> Layer<'_> {
         self.begin_search(group);
-        let old = self.old_tables(group).map(|old| old.range_back(group, start, end)).transpose()?;
-        Ok(match &self.runs {
-            Some(runs) => runs.scan_back(boundary, group, (start, end), old),
-            None => backward::merge(Vec::from_iter(old)),
-        })
+        self.runs.scan_back(boundary, group, (start, end))
     }
 }
 

@@ -98,7 +98,7 @@ impl Store {
             StoreWork::Lookup.count();
             let mut layers = Vec::from_iter(self.active.range_back(group, start, end));
             layers.extend(self.frozen(group).and_then(|frozen| frozen.range_back(group, start, end)));
-            layers.push(self.view().range_back(boundary, group, start, end)?);
+            layers.push(self.view().range_back(boundary, group, start, end));
             let mut rows = backward::merge(layers);
             while gap.is_none() {
                 let Some((key, meta)) = rows.next().transpose()? else { return Ok(()) };

@@ -292,10 +292,6 @@ catalogue! {
     PutKeepsGap,
     /// The removal of events leaves their notes in the state hash.
     ReclaimOmitsNote,
-    /// A checkpoint writes a key to the table, and leaves the key's older row in a level.
-    LevelHidesNewerRow,
-    /// A scattered deletion does not enter the levels, so the deleted row is read again.
-    LevelDropsDeletion,
     /// A leader exchanges the voters in one entry, without a joint step.
     JointSkipped,
     /// A learner's acknowledgements count towards the commit.

@@ -215,8 +215,6 @@ pub struct StorageReport {
     pub capacity_bytes: u64,
     /// The unused part of that size.
     pub free_bytes: u64,
-    /// Free pages in the state file, if the node can use them for writes.
-    pub free_pages_bytes: u64,
     /// The free space that the node needs to accept writes.
     pub required_bytes: u64,
     /// Whether the node has too little space for appends to the streams that it leads.

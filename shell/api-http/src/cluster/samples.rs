@@ -54,10 +54,7 @@ impl Sample {
         let lost_writes = status.lost_writes;
         let mut stream_bytes = BTreeMap::<String, BTreeMap<u32, u64>>::new();
         for group in status.settled_groups() {
-            stream_bytes
-                .entry(group.keyspace.clone())
-                .or_default()
-                .extend(group.stream_bytes.map(|bytes| (group.shard, bytes)));
+            stream_bytes.entry(group.keyspace.clone()).or_default().insert(group.shard, group.stream_bytes);
         }
         let standby = status::standby(&status);
         let status = status::in_body(api, status);

@@ -1,5 +1,7 @@
 //! Flags of `quorate upgrade`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 use super::Connection;
@@ -28,6 +30,13 @@ pub enum UpgradeCommand {
     Hold(Hold),
     /// Finalize the upgrade now. The earlier release cannot start any more.
     Finalize(Finalize),
+    /// Convert the store in a stopped node's data directory, as the node's start does. Releases before 0.7.0 cannot
+    /// start on it any more.
+    Convert {
+        /// The node's data directory, or a copy of it
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+    },
 }
 
 /// `quorate upgrade status`.

@@ -154,8 +154,9 @@ async fn order(data_dir: &Path, order: RecoveryOrder, json: bool) -> Result<Reco
 }
 
 fn inspect(data_dir: &Path, json: bool) -> Result<(), Failure> {
-    let inspection =
-        on_directory(data_dir, "inspecting", json, |progress| offline::inspect(data_dir, progress))?;
+    let inspection = on_directory(data_dir, ("inspecting", "shards"), json, |progress| {
+        offline::inspect(data_dir, progress)
+    })?;
     print_document(&inspection, json);
     if !json {
         let members: Vec<NodeId> = inspection.topology.node_ids().collect();
@@ -179,8 +180,9 @@ fn plan(files: &[PathBuf], lost: Vec<u64>, undone: u8, json: bool) -> Result<(),
 }
 
 fn apply(plan: &Plan, data_dir: &Path, json: bool) -> Result<(), Failure> {
-    let outcome =
-        on_directory(data_dir, "recovering", json, |progress| offline::apply(data_dir, plan, progress))?;
+    let outcome = on_directory(data_dir, ("recovering", "shards"), json, |progress| {
+        offline::apply(data_dir, plan, progress)
+    })?;
     let (is_changed, survivors) = (outcome == ApplyOutcome::Applied, survivors(plan));
     let file = offline::plan_file(data_dir, plan);
     let disks = is_changed.then(|| AcknowledgingDisks::after(plan));
@@ -203,9 +205,12 @@ fn apply(plan: &Plan, data_dir: &Path, json: bool) -> Result<(), Failure> {
 }
 
 /// Runs a step on a data directory, and shows its progress.
-fn on_directory<T>(
+///
+/// # Errors
+/// If the directory belongs to another user, or the step fails.
+pub fn on_directory<T>(
     data_dir: &Path,
-    doing: &'static str,
+    (doing, unit): (&'static str, &'static str),
     json: bool,
     step: impl FnOnce(&mut dyn FnMut(offline::Progress)) -> Result<T, OfflineError>,
 ) -> Result<T, Failure> {
@@ -219,7 +224,7 @@ fn on_directory<T>(
     }
     let mut bar: Option<Progress> = None;
     let result = step(&mut |offline::Progress { done, groups }| {
-        let bar = bar.get_or_insert_with(|| Progress::counting(doing, "shards", Some(groups), json));
+        let bar = bar.get_or_insert_with(|| Progress::counting(doing, unit, Some(groups), json));
         bar.add_paths(done - bar.paths.load(Ordering::Relaxed));
     });
     if let Some(bar) = bar {

@@ -34,7 +34,7 @@ pub(crate) async fn compact_forever(node: &NodeHandle, budget: &FetchBudget, met
         let is_disk_short =
             status.disk.free_bytes.is_some_and(|free| free < status.disk.append_required_bytes);
         let mut round = Round { node, budget, metrics, is_disk_short, earlier, visited: Reclaimers::new() };
-        for group in led(node, &status).into_iter().filter(|group| group.stream_bytes != Some(0)) {
+        for group in led(node, &status).into_iter().filter(|group| group.stream_bytes > 0) {
             round.visit_shard(group).await;
             sleep(STEP_PAUSE).await;
         }

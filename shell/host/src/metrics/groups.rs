@@ -147,7 +147,7 @@ impl GroupMetrics {
         self.disk_required_bytes.set(status.disk.required_bytes.try_into().unwrap_or(i64::MAX));
         self.state_file_bytes.set(status.disk.state_file_bytes as i64);
         self.waste_bytes.set(status.disk.waste_bytes as i64);
-        let usage = status.disk.usage.unwrap_or_default();
+        let usage = status.disk.usage;
         for (content, bytes) in [
             ("data", usage.data_bytes),
             ("history", usage.history_bytes),

@@ -295,7 +295,9 @@ fn node_of(shared: &Shared, certificates: Option<&[CertificateDer<'_>]>) -> Resu
     Ok(identity.node)
 }
 
-async fn read_hello(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(Hello, Vec<u8>), Refusal> {
+pub(super) async fn read_hello(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> Result<(Hello, Vec<u8>), Refusal> {
     let mut buffer = [0; HELLO_BYTES_MAX];
     let mut filled = 0;
     loop {

@@ -24,6 +24,7 @@ mod queue;
 mod resolver;
 mod round_trip;
 mod sender;
+mod version;
 
 use std::{
     collections::BTreeMap,
@@ -51,6 +52,7 @@ pub use disks::Disks;
 pub use handshake::{Refusal, RefusalKind};
 pub use metrics::{Counter, LinkMetrics, PeerMetrics};
 pub use queue::{QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX};
+pub use version::ask_version;
 
 use crate::{log_limit::LogLimit, tls::PeerTls};
 use dialers::Dialers;

@@ -1,13 +1,9 @@
 //! Start and stop of a server, and hostile connections.
 
-use std::{fs, net::TcpListener, sync::Arc};
+use std::{fs, net::TcpListener};
 
 use reqwest::Client;
-use server::{
-    ServerError,
-    disk::{DataDirError, RealFiles},
-};
-use storage::{Format, Store, StoreOptions};
+use server::{ServerError, disk::DataDirError};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -85,7 +81,7 @@ async fn data_of_the_first_release_opens_whole_before_and_after_the_upgrade() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_history_of_the_first_release_continues_in_format_2() {
+async fn the_history_of_the_first_release_continues_after_the_conversion() {
     let directory = tempfile::tempdir().unwrap();
     released::unpack("b7708da", directory.path());
     let mut config = config(directory.path());
@@ -100,19 +96,17 @@ async fn the_history_of_the_first_release_continues_in_format_2() {
         let verified = ask(client.get(node.url("/v1/keyspaces/default/hash?verify=true"))).await;
         assert!(verified.1.contains("\"matches\":true"), "{verified:?}");
         node.stop().await;
-        let files = Arc::new(RealFiles::open(directory.path()).unwrap());
-        Store::open(files, StoreOptions { cache_bytes: 1 << 20 }).unwrap().format()
     };
 
     let node = start(config.clone()).await.unwrap();
     assert_eq!(ask(client.put(key(&node, "k1")).body("second")).await.0, 200);
-    assert_eq!(checkpoint_and_stop(node).await, Format::First, "the first release can still open it");
+    checkpoint_and_stop(node).await;
 
     let node = start(config.clone()).await.unwrap();
     assert_eq!(ask(client.post(node.url("/v1/upgrade/finalize"))).await.0, 200);
     let (_, put) = ask(client.put(key(&node, "k1")).body("third")).await;
     let third = serde_json::from_str::<serde_json::Value>(&put).unwrap()["revision"].as_u64().unwrap();
-    assert_eq!(checkpoint_and_stop(node).await, Format::ValueFiles);
+    checkpoint_and_stop(node).await;
 
     let node = start(config).await.unwrap();
     for (name, revision, value) in

@@ -3,6 +3,7 @@
 mod certificates;
 mod cluster;
 mod console;
+mod conversion;
 mod crowds;
 mod degrade;
 mod etcd_admin;

@@ -11,7 +11,6 @@ pub(crate) mod forget;
 pub mod kinds;
 pub(crate) mod load;
 mod long_cuts;
-mod migration;
 mod network;
 pub(crate) mod placement;
 mod process;
@@ -98,7 +97,7 @@ impl Injector {
 }
 
 impl World {
-    pub(crate) fn on_fault(&mut self, aim: Option<(Fault, NodeId)>) -> Result<(), Violation> {
+    pub(crate) fn on_fault(&mut self) -> Result<(), Violation> {
         if self.stage != Stage::Chaos {
             return Ok(());
         }
@@ -106,11 +105,9 @@ impl World {
         self.injector.events += 1;
         let mut dice = self.injector.dice.fork();
         let next = dice.delay_us(self.plan.fault_every_us);
-        if aim.is_none() {
-            self.queue.push(self.now_us + next, Event::Fault { aim });
-        }
+        self.queue.push(self.now_us + next, Event::Fault);
         let kind = self.plan.swarm.as_ref().and_then(|swarm| swarm.next_fault(&mut dice));
-        let kind = aim.map(|(kind, _)| kind).or(kind).unwrap_or_else(|| dice.pick(&self.plan.faults));
+        let kind = kind.unwrap_or_else(|| dice.pick(&self.plan.faults));
         let awaits_shop = self.plan.swarm.is_some() && self.shop.opened_us.get().is_none();
         // An early outage could last until the end, and no shard would move.
         let awaits_placement = self.plan.replicas().is_some()
@@ -126,7 +123,7 @@ impl World {
         // Each fault draws all its random numbers from its own generator.
         std::mem::swap(&mut self.dice, &mut dice);
         self.injector.passes_us = self.now_us;
-        let happened = self.inject(number, kind, aim.map(|(_, node)| node));
+        let happened = self.inject(number, kind);
         std::mem::swap(&mut self.dice, &mut dice);
         if happened {
             self.injector.under_way.push((kind, self.injector.passes_us));
@@ -138,14 +135,13 @@ impl World {
     }
 
     /// Injects a fault. Returns whether it was possible.
-    fn inject(&mut self, number: u64, kind: Fault, node: Option<NodeId>) -> bool {
+    fn inject(&mut self, number: u64, kind: Fault) -> bool {
         let in_service = self.hosts.iter().filter(|host| !host.gone || !self.changes_nodes());
         let nodes: Vec<NodeId> = in_service.map(|host| host.id).collect();
-        let node = node.filter(|node| nodes.contains(node)).unwrap_or_else(|| self.dice.pick(&nodes));
+        let node = self.dice.pick(&nodes);
         self.note(format_args!("fault {number}: {kind} at node {node}"));
         let family = kinds::family(kind).expect("plans have only simulated faults");
-        let counter = self.migration_counter(kind, node);
-        let happened = match family {
+        match family {
             _ if !self.may_hit(kind, node) => false,
             _ if kind == Fault::SegmentDamage && self.plan.replicas().is_some() => self.move_last_copy(),
             _ if kind == Fault::SegmentDamage && self.changes_nodes() => self.remove_last_copy(node),
@@ -158,11 +154,7 @@ impl World {
             Family::Topology => self.change_nodes(kind),
             Family::Placement => self.harm_placement(kind, node),
             Family::Region => self.harm_region(kind),
-        };
-        if let Some(counter) = counter {
-            self.counts.add(counter, happened.into());
         }
-        happened
     }
 
     pub(crate) fn on_recover(&mut self, recovery: Recovery) -> Result<(), Violation> {

@@ -449,7 +449,7 @@ impl World {
                 Input::InstallDone(done)
             }
         };
-        self.input(node, input).map(|()| self.aim_at_migration(node))
+        self.input(node, input)
     }
 
     fn on_long_job_done(&mut self, node: NodeId) -> Result<(), StopReason> {

@@ -71,7 +71,7 @@ impl Release {
 impl World {
     /// Installs the other release on a machine and starts its node again. Returns whether the release changed.
     pub(crate) fn change_release(&mut self, node: NodeId) -> bool {
-        // A swarm has too few faults to upgrade each node singly, and its migrations must meet faults too.
+        // A swarm has too few faults to upgrade each node singly.
         if self.plan.swarm.is_some() && self.version <= OLDER_VERSION && self.dice.chance(400) {
             self.upgrade_all();
             self.remaining_nodes().into_iter().for_each(|node| self.start_later(node, 50 * MS));

@@ -80,10 +80,7 @@ pub enum Event {
         token: u64,
     },
     /// The next fault is due.
-    Fault {
-        /// The kind and the node of a fault between the regular ones.
-        aim: Option<(Fault, NodeId)>,
-    },
+    Fault,
     /// A fault ends.
     Recover(Recovery),
     /// The simulator checks again whether the healed world has converged.

@@ -288,7 +288,7 @@ impl World {
             self.wake_watcher(watcher);
         }
         if !self.plan.faults.is_empty() {
-            self.queue.push(SECOND, Event::Fault { aim: None });
+            self.queue.push(SECOND, Event::Fault);
         }
         self.queue.push(self.plan.healed_us(), Event::Recover(Recovery::Heal));
         while self.stage != Stage::Done {
@@ -378,7 +378,7 @@ impl World {
                 self.on_swarm_turn(is_regular);
                 Ok(())
             }
-            Event::Fault { aim } => self.on_fault(aim),
+            Event::Fault => self.on_fault(),
             Event::Recover(recovery) => self.on_recover(recovery),
             Event::Converge => self.on_converge(),
         }

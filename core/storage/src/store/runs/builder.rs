@@ -12,8 +12,8 @@ use super::{
     plan::Sizes,
 };
 use crate::{
-    DiskError, Format, StoreError,
-    store::engine::{KeyedTable, write_sorted},
+    DiskError, StoreError,
+    store::engine::{KeyedTable, insert_sorted},
 };
 
 /// Length of one write. The driver may pause a job between two writes.
@@ -27,16 +27,9 @@ const CHAPTER_SUFFIX_BYTES_MAX: usize = 4 * 1024;
 pub(super) struct FileSink<'txn> {
     pub directory: Arc<RunDirectory>,
     pub chunks: KeyedTable<'txn>,
-    pub format: Format,
     pub sizes: Sizes,
     /// Free space that each file must leave for redb, if nobody has checked the space of the whole job.
     pub leaves_bytes: Option<u64>,
-}
-
-impl FileSink<'_> {
-    fn shares_prefixes(&self) -> bool {
-        self.format >= Format::ValueFiles
-    }
 }
 
 /// An unfinished file.
@@ -65,9 +58,9 @@ impl FileBuilder {
         self.end_block();
         if self.chapter.len() == sink.sizes.chapter_blocks()
             || self.bytes.len() - self.chapter_at >= CHAPTER_BYTES_MAX
-            || sink.shares_prefixes() && self.chapter.suffix_bytes_with(separator) > CHAPTER_SUFFIX_BYTES_MAX
+            || self.chapter.suffix_bytes_with(separator) > CHAPTER_SUFFIX_BYTES_MAX
         {
-            self.end_chapter(sink);
+            self.end_chapter();
             self.top.begin_entry(separator);
         } else {
             self.chapter.begin_entry(separator);
@@ -91,8 +84,8 @@ impl FileBuilder {
         self.chapter.end_entry(extent, mem::take(&mut self.block_newest));
     }
 
-    fn end_chapter(&mut self, sink: &FileSink<'_>) {
-        let (newest, extent) = (self.chapter.finish(&mut self.bytes, sink.shares_prefixes()), self.seal());
+    fn end_chapter(&mut self) {
+        let (newest, extent) = (self.chapter.finish(&mut self.bytes), self.seal());
         self.top.end_entry(extent, newest);
         self.chapter_at = self.bytes.len();
     }
@@ -105,18 +98,17 @@ impl FileBuilder {
         may_embed: bool,
     ) -> Result<Arc<RunFile>, StoreError> {
         self.end_block();
-        self.end_chapter(sink);
-        let (newest, digest) = (self.top.finish(&mut self.bytes, sink.shares_prefixes()), self.info.digest);
+        self.end_chapter();
+        let (newest, digest) = (self.top.finish(&mut self.bytes), self.info.digest);
         self.bytes.extend_from_slice(&digest.to_le_bytes());
         let (top_offset, bytes) = (self.seal().offset, self.bytes.len() as u32);
         let is_embedded = may_embed && u64::from(bytes) < sink.sizes.embedded_bytes;
         let info = FileInfo { bytes, is_embedded, top_offset, digest, newest, ..self.info };
         let file = RunFile::new(&sink.directory, group, info);
         if is_embedded {
-            let chunk =
-                |at: Extent| (chunk_key(group, info.number, at.offset), Some(&self.bytes[at.range()]), ());
+            let chunk = |at: Extent| (chunk_key(group, info.number, at.offset), &self.bytes[at.range()]);
             let chunks = self.extents.iter().flat_map(|at| info.chunks_of(*at));
-            write_sorted(&mut sink.chunks, chunks.map(chunk), |(), _, _| Ok(()))?;
+            insert_sorted(&mut sink.chunks, chunks.map(chunk))?;
         } else {
             self.write(sink, &file.name())?;
         }

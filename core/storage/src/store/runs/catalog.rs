@@ -8,7 +8,7 @@ use std::{
 };
 
 use prost::Message;
-use redb::{ReadTransaction, ReadableTable, TableDefinition};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use types::GroupId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -16,7 +16,6 @@ use super::{
     directory::RunDirectory,
     file::{FileInfo, RunFile, chunk_key},
     group::{GroupRuns, KeptFile, LiveBytes, Piece},
-    migration::{RowMigration, ValueMigration},
     plan::{Sizes, Totals},
     values::ValueFile,
 };
@@ -26,7 +25,7 @@ use crate::{
     store::{
         boundary::Boundary,
         engine::{KeyedTable, corrupt, engine_error},
-        format::{Format, Place, TableKey, array, decode_state, encode_state},
+        format::{Place, TableKey, array, decode_state, encode_state},
         usage::DiskUsage,
     },
 };
@@ -40,26 +39,41 @@ const ROOT_KEY: TableKey = [0xff; _];
 type Records = BTreeMap<TableKey, Vec<u8>>;
 
 /// The groups of a checkpoint. Clones share the groups that neither changes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::store) struct Catalog {
-    pub format: Format,
     pub groups: BTreeMap<GroupId, Arc<GroupRuns>>,
-    /// The format of the old tables, until they are deleted.
-    pub old_format: Option<Format>,
-    /// The work of the running migration, in bytes.
-    pub old_bytes: u64,
     /// The sum of the hashes of all records but the root.
     pub(super) sum: u64,
+}
+
+/// The tables of earlier formats that a store has. Only its [conversion](crate::store::convert) reads them.
+#[derive(Debug, Default)]
+pub(in crate::store) struct OldTables {
+    pub has_catalog: bool,
+    /// The format of the tables with rows; 0 without them.
+    pub rows_format: u32,
+    /// The groups in the catalog that still have rows in these tables.
+    pub migrating: Vec<GroupId>,
+    /// Whether a group in the catalog has not finished its migration from the table of values.
+    pub has_values: bool,
 }
 
 #[derive(Message)]
 struct Root {
     #[prost(uint64, tag = "1")]
     next_number: u64,
+    /// See [`OldTables::rows_format`]. The tag 3 was in use too.
     #[prost(uint32, tag = "2")]
     old_format: u32,
-    #[prost(uint64, tag = "3")]
-    old_bytes: u64,
+}
+
+/// The further fields of a [`GroupRecord`] in which releases up to 0.7.0 kept the progress of their migrations.
+#[derive(Message)]
+struct MigrationRecord {
+    #[prost(bytes = "vec", optional, tag = "7")]
+    rows: Option<Vec<u8>>,
+    #[prost(bytes = "vec", optional, tag = "8")]
+    values: Option<Vec<u8>>,
 }
 
 #[derive(Message)]
@@ -76,10 +90,6 @@ struct GroupRecord {
     boundary_number: u32,
     #[prost(bytes = "vec", tag = "6")]
     boundary_version: Vec<u8>,
-    #[prost(message, optional, tag = "7")]
-    migration: Option<RowMigration>,
-    #[prost(message, optional, tag = "8")]
-    value_migration: Option<ValueMigration>,
 }
 
 #[derive(Message)]
@@ -106,23 +116,33 @@ fn hash(key: &TableKey, record: &[u8]) -> u64 {
 }
 
 impl Catalog {
+    /// Creates the tables of a catalog without groups.
+    pub fn create(write: &WriteTransaction, directory: &RunDirectory) -> Result<(), StoreError> {
+        let open = |table| write.open_table(table).map_err(engine_error);
+        Catalog::default().store(&Catalog::default(), (&mut open(CATALOG)?, &mut open(CHUNKS)?), directory)
+    }
+
     /// Reads the catalog, and checks that its files exist. Their names are removed from `names`.
     pub fn load(
         read: &ReadTransaction,
-        format: Format,
         directory: &Arc<RunDirectory>,
         names: &mut BTreeSet<String>,
-    ) -> Result<Catalog, StoreError> {
+    ) -> Result<(Catalog, OldTables), StoreError> {
         let (root, sum, records) = read_records(read)?;
         directory.skip_numbers_below(root.next_number);
+        let malformed = || corrupt("a record of its catalog is malformed".into());
         let mut groups = BTreeMap::new();
+        let mut old = OldTables { has_catalog: true, rows_format: root.old_format, ..OldTables::default() };
         for (key, record) in &records {
-            decode_record(&mut groups, directory, key, record)
-                .ok_or_else(|| corrupt("a record of its catalog is malformed".into()))?;
+            decode_record(&mut groups, directory, key, record).ok_or_else(malformed)?;
+            let group = GroupId(u64::from_be_bytes(array(key, 0)));
+            if *key == chunk_key(group, 0, 0) {
+                let migration = MigrationRecord::decode(&record[..]).map_err(|_| malformed())?;
+                old.migrating.extend(migration.rows.map(|_| group));
+                old.has_values |= migration.values.is_some();
+            }
         }
-        let old_format = Format::ALL.into_iter().find(|format| *format as u32 == root.old_format);
-        let mut catalog =
-            Catalog { format, groups: BTreeMap::new(), old_format, old_bytes: root.old_bytes, sum };
+        let mut catalog = Catalog { groups: BTreeMap::new(), sum };
         for (group, mut runs) in groups {
             for run in runs.stacks.iter_mut().flat_map(|stack| stack.runs.values_mut()) {
                 Arc::make_mut(run).sort_by(|one, other| one.start.cmp(&other.start));
@@ -141,7 +161,7 @@ impl Catalog {
                 Sizes::new(types::Limits::default().overlay_bytes, 0, super::INLINE_BYTES_MAX),
             );
         }
-        Ok(catalog)
+        Ok((catalog, old))
     }
 
     /// Whether redb has this catalog intact. Returns its size.
@@ -167,12 +187,11 @@ impl Catalog {
     /// Writes the differences from the stored catalog, and removes the embedded files that have left it.
     pub(super) fn store(
         &mut self,
-        stored: Option<&Catalog>,
+        stored: &Catalog,
         (table, chunks): (&mut KeyedTable<'_>, &mut KeyedTable<'_>),
         directory: &RunDirectory,
     ) -> Result<(), StoreError> {
-        let none = BTreeMap::new();
-        let stored = stored.map_or(&none, |stored| &stored.groups);
+        let stored = &stored.groups;
         for group in BTreeSet::from_iter(stored.keys().chain(self.groups.keys()).copied()) {
             let (before, after) = (stored.get(&group), self.groups.get(&group));
             if before.map(Arc::as_ptr) == after.map(Arc::as_ptr) {
@@ -208,9 +227,7 @@ impl Catalog {
                 });
             }
         }
-        let old_format = self.old_format.map_or(0, |format| format as u32);
-        let mut root = Root { next_number: directory.next_number(), old_format, old_bytes: self.old_bytes }
-            .encode_to_vec();
+        let mut root = Root { next_number: directory.next_number(), old_format: 0 }.encode_to_vec();
         root.extend_from_slice(&self.sum.wrapping_add(hash(&ROOT_KEY, &root)).to_le_bytes());
         table.insert(&ROOT_KEY, &root[..]).map(drop).map_err(engine_error)
     }
@@ -263,8 +280,6 @@ fn encode(group: GroupId, runs: &GroupRuns) -> Records {
         boundary_revision: runs.boundary.event.revision,
         boundary_number: runs.boundary.event.number,
         boundary_version: runs.boundary.version.clone(),
-        migration: runs.migration.clone(),
-        value_migration: runs.value_migration.clone(),
     };
     let files = files.into_iter().map(|(number, record)| (number, record.encode_to_vec()));
     let records = [(0, own.encode_to_vec())].into_iter().chain(files);
@@ -285,8 +300,7 @@ fn decode_record(
         runs.boundary = Boundary { event, version: record.boundary_version };
         runs.state = decode_state(&record.state.try_into().ok()?);
         runs.usage = DiskUsage::decode(group, &record.usage).ok()?;
-        (runs.live, runs.migration) = (record.live, record.migration);
-        runs.value_migration = record.value_migration;
+        runs.live = record.live;
         return Some(());
     }
     let FileRecord { info, kind, run, bounds, kept_until, dead, dead_bytes } =

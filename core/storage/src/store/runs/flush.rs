@@ -1,4 +1,4 @@
-//! A checkpoint from format 4 on: each group's changes become new runs and value files.
+//! A checkpoint: each group's changes become new runs and value files.
 
 use std::collections::BTreeSet;
 
@@ -13,15 +13,14 @@ use super::{
     writer::RunWriter,
 };
 use crate::{
-    Format, StoreError,
+    StoreError,
     history::replaced_by,
     segments::is_stream_key,
     store::{
         boundary::Share,
-        format::{Head, Place, corrupt_row, row_key},
+        format::{Head, Place, corrupt_row},
         key::records_of,
         memtable::{Below, Change, Entry, GroupMemtable, StoredRow, Value},
-        old::NewValues,
         places::PassedPlaces,
     },
 };
@@ -32,8 +31,6 @@ struct Flush<'a> {
     memtable: &'a GroupMemtable,
     runs: GroupRuns,
     values: ValueWriter,
-    /// The new values in format 4.
-    table_values: NewValues<'a>,
     passed: PassedPlaces,
     /// The replaced and removed rows whose values have a place.
     placed: Vec<(Head, &'a [u8])>,
@@ -41,16 +38,11 @@ struct Flush<'a> {
 }
 
 /// The rows that a flush of these changes adds to redb's tables or removes from them, and the size of the new rows.
-pub(in crate::store) fn table_changes(memtable: &GroupMemtable, format: Format, sizes: Sizes) -> (u64, u64) {
-    let (mut added, mut maybe_freed, mut kept, mut placed_bytes, mut run_bytes) = (0, 0_u64, 0, 0, 0);
+pub(in crate::store) fn table_changes(memtable: &GroupMemtable, sizes: Sizes) -> (u64, u64) {
+    let (mut maybe_freed, mut kept, mut run_bytes) = (0_u64, 0, 0);
     for (key, Entry { change, below }) in memtable.changes.entries() {
         let value = change.row().map(|row| &row.value);
-        let held_bytes = value.map_or(0, |value| value.held().len() as u64);
-        if format >= Format::ValueFiles || sizes.is_inline(key, held_bytes) {
-            run_bytes += key.len() as u64 + held_bytes;
-        } else {
-            (added, placed_bytes) = (added + 1, placed_bytes + held_bytes);
-        }
+        run_bytes += key.len() as u64 + value.map_or(0, |value| value.held().len() as u64);
         let replaces = Kind::of(key) == Kind::Rows || value.is_none();
         maybe_freed += u64::from(replaces && matches!(below, Below::Unknown));
         kept += u64::from(value.is_some_and(|value| value.place().is_some()));
@@ -58,7 +50,7 @@ pub(in crate::store) fn table_changes(memtable: &GroupMemtable, format: Format, 
     // Only one file of each run, and one of the values, can be embedded. Its indexes may repeat the keys.
     let files = Kind::ALL.len() as u64 + 1;
     let embedded_bytes = (files * sizes.embedded_bytes).min(2 * run_bytes);
-    (added + maybe_freed.saturating_sub(kept) + files, placed_bytes + embedded_bytes)
+    (maybe_freed.saturating_sub(kept) + files, embedded_bytes)
 }
 
 impl Commit<'_> {
@@ -75,12 +67,12 @@ impl Commit<'_> {
         copies_values: bool,
     ) -> Result<(), StoreError> {
         let mut runs = self.catalog.edit(group);
-        let (values, table_values) = (ValueWriter::new(group), NewValues::new(group, runs.state.revision));
+        let values = ValueWriter::new(group);
         runs.state = memtable.state.unwrap_or(runs.state);
         runs.usage.history_bytes = runs.usage.history_bytes.wrapping_add_signed(memtable.history_growth);
         memtable.boundary.iter().for_each(|boundary| runs.move_boundary(boundary));
         let (passed, placed) = (PassedPlaces::new(memtable), Vec::new());
-        let mut flush = Flush { group, memtable, runs, values, table_values, passed, placed, copies_values };
+        let mut flush = Flush { group, memtable, runs, values, passed, placed, copies_values };
         let mut removed = BTreeSet::from_iter(memtable.rewritten.iter().map(Vec::as_slice));
         let sorted = memtable.changes.sorted();
         let [events, versions] = HISTORY_KINDS.map(|kind| records_of(kind, &sorted));
@@ -106,21 +98,14 @@ impl Commit<'_> {
         for key in removed {
             self.release(&mut flush, key)?;
         }
-        let Flush { mut runs, values, table_values, passed, mut placed, .. } = flush;
+        let Flush { mut runs, values, passed, mut placed, .. } = flush;
         placed.sort_unstable_by_key(|(head, _)| head.place);
-        let mut in_table = Vec::new();
         for (Head { meta, place }, key) in placed {
             let Some(place) = place.filter(|place| !passed.has(*place)) else { continue };
-            if runs.values.of(place).is_some() {
-                runs.values.free(self.stored_chunks(), place, meta.value_bytes)?;
-            } else {
-                in_table.push((place, key));
+            if runs.values.of(place).is_none() {
+                return Err(corrupt_row(group, key, "its value is missing"));
             }
-        }
-        match (&mut self.value_table, in_table.first()) {
-            (Some(table), _) => table_values.write(table, in_table)?,
-            (None, Some((_, key))) => return Err(corrupt_row(&row_key(group, key), "its value is missing")),
-            (None, None) => {}
+            runs.values.free(self.stored_chunks(), place, meta.value_bytes)?;
         }
         runs.values.insert(values.finish(&mut self.sink)?);
         self.catalog.set(group, runs, self.sink.sizes);
@@ -153,12 +138,12 @@ impl Commit<'_> {
         Ok(Some(found.row))
     }
 
-    fn put<'a>(
+    fn put(
         &mut self,
-        flush: &mut Flush<'a>,
+        flush: &mut Flush<'_>,
         writer: &mut RunWriter,
         key: &[u8],
-        row: &'a StoredRow,
+        row: &StoredRow,
     ) -> Result<(), StoreError> {
         let (kind, meta, copy) = (Kind::of(key), row.meta, &mut Vec::new());
         let value = match &row.value {
@@ -194,21 +179,13 @@ impl Commit<'_> {
     }
 
     /// Finds a place for a long value that is in memory.
-    fn place<'a>(
-        &mut self,
-        flush: &mut Flush<'a>,
-        key: &[u8],
-        row: &'a StoredRow,
-    ) -> Result<Place, StoreError> {
+    fn place(&mut self, flush: &mut Flush<'_>, key: &[u8], row: &StoredRow) -> Result<Place, StoreError> {
         let (group, meta, value) = (flush.group, row.meta, row.value.held());
         let holds = |place, value: &[u8]| {
             Ok(self.before.load(group, key, &StoredRow { meta, value: Value::Placed(place) })?.value == value)
         };
         match flush.passed.take_offered(row, holds)? {
             Some(place) => Ok(place),
-            None if self.catalog.format == Format::Sorted => {
-                Ok(flush.table_values.add(&meta, self.sink.directory.take_number(), value))
-            }
             None => flush.values.add(&mut self.sink, value),
         }
     }

@@ -6,7 +6,6 @@ use types::{limits::RESERVED_KEY_PREFIX, rows::RaftRow};
 
 use super::{
     file::RunFile,
-    migration::{RowMigration, ValueMigration},
     plan::{Merge, Totals},
     values::ValueFiles,
 };
@@ -15,7 +14,7 @@ use crate::{
     store::{boundary::Boundary, key::Key, usage::DiskUsage},
 };
 
-/// The run of installed and migrated rows, and the only run of events.
+/// The run of installed and converted rows, and the only run of events.
 pub(super) const FIRST_RUN: u64 = 0;
 
 /// The kinds of rows that have runs of their own. Only the first has deletions: the history leaves by its boundary.
@@ -116,7 +115,7 @@ pub(super) fn weight(key: &[u8], inline_bytes: u64) -> u64 {
     key.len() as u64 + inline_bytes + ROW_HEAD_BYTES
 }
 
-/// Sizes of a group's visible rows. The rest of its files is waste. During a migration, the sums are incomplete.
+/// Sizes of a group's visible rows. The rest of its files is waste.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(in crate::store) struct LiveBytes {
     /// Sum of the [`weight`]s, without the history.
@@ -153,10 +152,6 @@ pub(in crate::store) struct GroupRuns {
     pub usage: DiskUsage,
     pub live: LiveBytes,
     pub boundary: Boundary,
-    /// Set while the old tables have rows of the group. They are below all runs, and never change.
-    pub migration: Option<RowMigration>,
-    /// Set in format 5 while the table `values` may have values of the group.
-    pub value_migration: Option<ValueMigration>,
     pub(super) values: ValueFiles,
     /// By [`Kind`].
     pub(super) stacks: [Stack; Kind::ALL.len()],

@@ -39,7 +39,7 @@ impl Extent {
 
 /// A decoded index. Each entry has a key that is above all rows of earlier entries, and not above any of its own.
 ///
-/// The first entry needs no key. From format 5 on, it has the prefix of all other keys, which are stored without it.
+/// The first entry needs no key. It has the prefix of all other keys, which are stored without it.
 #[derive(Debug)]
 pub(super) struct Index {
     bytes: Vec<u8>,
@@ -171,9 +171,9 @@ impl IndexBuilder {
     }
 
     /// Appends the index, and empties the builder. Returns the highest revision of all entries.
-    pub fn finish(&mut self, bytes: &mut Vec<u8>, shares_prefix: bool) -> u64 {
+    pub fn finish(&mut self, bytes: &mut Vec<u8>) -> u64 {
         let keys = || self.entries.windows(2).map(|pair| &self.keys[pair[0].0..pair[1].0]);
-        let prefix = keys().next_back().filter(|_| shares_prefix).map_or(0, |last| self.prefix_bytes(last));
+        let prefix = keys().next_back().map_or(0, |last| self.prefix_bytes(last));
         bytes.extend_from_slice(&(self.len() as u32).to_le_bytes());
         for (number, (key_end, extent, newest)) in self.entries.iter().enumerate() {
             let key_end = key_end + prefix - number * prefix;

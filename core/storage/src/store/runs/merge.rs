@@ -40,7 +40,6 @@ pub(in crate::store) struct MergeOrder {
     pub room: DiskRoom,
     pub limit: WasteLimit,
     pub deletions: Option<SkippedDeletions>,
-    pub migrates: bool,
 }
 
 /// The work that a job may still do.
@@ -63,22 +62,17 @@ impl Budget {
 impl MergeOrder {
     /// Runs one job. Returns whether it has committed.
     pub fn run(&self, engine: &Arc<Engine>) -> Result<bool, StoreError> {
-        let Some(catalog) = engine.catalog().clone() else { return Ok(false) };
+        let catalog = engine.catalog().clone();
         let (totals, file_bytes) = (Totals::of_all(&catalog), self.sizes.file_bytes);
-        let migrates = self.migrates && totals.unmigrated_bytes.is_some();
-        if !migrates && self.deletions.is_none() && !totals.wants_merge(self.limit) {
+        if self.deletions.is_none() && !totals.wants_merge(self.limit) {
             return Ok(false);
         }
         let free_bytes = engine.files.free_bytes()?;
         let must_free = free_bytes
             < self.room.for_puts.saturating_add(SPARE_JOBS_MIN * FILES_PER_JOB as u64 * file_bytes);
-        // A snapshot or a backup may keep the files that earlier steps have replaced. In format 4, it keeps those of all
-        // groups.
+        // A snapshot or a backup may keep the files that earlier steps have replaced.
         let is_pinned_full =
             free_bytes < self.room.for_deletes && engine.directory.pinned_bytes(&totals) > file_bytes;
-        if is_pinned_full && catalog.has_value_table() {
-            return Err(DiskError::NoSpace.into());
-        }
         let limit_of =
             |group| WasteLimit { kept_below: engine.directory.kept_below(group), must_free, ..self.limit };
         engine.check_space(0, file_bytes.min(totals.file_bytes + totals.table_bytes))?;
@@ -99,7 +93,7 @@ impl MergeOrder {
             }
             false => Reverse((false, runs.totals.depth as u64)),
         });
-        commit(&View::open(engine.clone())?, (catalog.format, self.sizes), |commit| {
+        commit(&View::open(engine.clone())?, self.sizes, |commit| {
             if let Some(deletions) = self.deletions.as_ref().filter(|_| !must_free) {
                 commit.merge_deletions(deletions, &mut budget)?;
             }
@@ -121,11 +115,7 @@ impl MergeOrder {
                     commit.rewrite_values(*group, limit, &mut budget)?;
                 }
             }
-            let has_migrated = migrates && commit.migrate(self.room.for_deletes)?;
-            if !has_migrated
-                && !budget.has_merged
-                && (budget.is_blocked || migrates || must_free && self.deletions.is_some())
-            {
+            if !budget.has_merged && (budget.is_blocked || must_free && self.deletions.is_some()) {
                 return Err(DiskError::NoSpace.into());
             }
             Ok(true)
@@ -134,7 +124,7 @@ impl MergeOrder {
 
     /// Merges after a checkpoint, the longer the further the merges have fallen behind.
     pub fn catch_up(&self, engine: &Arc<Engine>) -> Result<(), StoreError> {
-        let depth = || engine.catalog().as_deref().map_or(0, |catalog| Totals::of_all(catalog).depth);
+        let depth = || Totals::of_all(&engine.catalog()).depth;
         let mut jobs = 0;
         while jobs < JOBS_PER_EXCESS_RUN * depth().saturating_sub(DEPTH_MAX) {
             types::mark!("checkpoint_merges");
@@ -152,7 +142,7 @@ impl Commit<'_> {
     fn merge_deletions(&mut self, skipped: &SkippedDeletions, budget: &mut Budget) -> Result<(), StoreError> {
         let SkippedDeletions { group, start, end } = skipped.clone();
         let mut own = self.catalog.edit(group);
-        if let Some(runs) = own.stacks[Kind::Rows as usize].span().filter(|_| own.migration.is_none()) {
+        if let Some(runs) = own.stacks[Kind::Rows as usize].span() {
             self.step((group, &mut own), Kind::Rows, Merge { runs, start, end: Some(end) }, budget)?;
             self.catalog.set(group, own, self.sink.sizes);
         }
@@ -195,8 +185,8 @@ impl Commit<'_> {
             return Ok(Some(merge));
         }
         let stack = &mut own.stacks[kind as usize];
-        // An older run, or an old table, may still have the row that a deletion hides.
-        let is_oldest = own.migration.is_none() && stack.runs.range(..merge.runs.start()).next().is_none();
+        // An older run may still have the row that a deletion hides.
+        let is_oldest = stack.runs.range(..merge.runs.start()).next().is_none();
         let drops_deletions = is_oldest || types::has_bug!(types::Planted::MergeDropsDeletion.is_planted());
         let chunks = self.stored_chunks().clone();
         let (start, boundary) = (merge.start.clone(), own.boundary.clone());

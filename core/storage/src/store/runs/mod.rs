@@ -1,4 +1,4 @@
-//! Formats 4 and 5: each group's rows in sorted **runs** of immutable files, and its long [values] beside them. See
+//! Each group's rows in sorted **runs** of immutable files, and its long [values] beside them. See
 //! `docs/internals/state-format.md`.
 //!
 //! A checkpoint adds a run, and merges join runs. A job syncs its files, and then commits the [catalog] to redb, which
@@ -17,7 +17,6 @@ mod flush;
 mod group;
 mod index;
 mod merge;
-mod migration;
 mod plan;
 mod read;
 mod replace;
@@ -29,7 +28,7 @@ mod writer;
 pub(crate) use self::directory::parse_name;
 pub(super) use self::read::COPIED_BYTES_MAX;
 pub(super) use self::{
-    catalog::{CATALOG, CHUNKS, Catalog},
+    catalog::{CATALOG, CHUNKS, Catalog, OldTables},
     commit::commit,
     directory::RunDirectory,
     file::FileValue,

@@ -178,7 +178,7 @@ impl Stack {
 impl GroupRuns {
     fn waste(&self, kind: Kind) -> Option<Waste> {
         let (files, boundary) = (files_of(self.stacks[kind as usize].pieces()), self.boundary.event.revision);
-        let infos = || files.values().map(|file| &file.info).filter(|_| self.migration.is_none());
+        let infos = || files.values().map(|file| &file.info);
         let all_bytes: u64 = infos().map(|info| info.weight).sum();
         let file_bytes = infos().map(|info| u64::from(info.bytes)).sum();
         if kind == Kind::Rows {
@@ -205,8 +205,7 @@ impl GroupRuns {
             return self.merge_of_waste(kind, limit.full_below == u64::MAX);
         }
         // Only runs that are newer than all unfinished work may merge, so that no two merges share a run.
-        let busy =
-            stack.merges.last().map(|merge| *merge.runs.end()).or(self.migration.as_ref().map(|_| FIRST_RUN));
+        let busy = stack.merges.last().map(|merge| *merge.runs.end());
         let free = Vec::from_iter(stack.runs.range(busy.map_or(FIRST_RUN, |run| run + 1)..));
         let bytes_of =
             |pieces: &[Piece]| files_of(pieces).values().map(|file| u64::from(file.info.bytes)).sum();
@@ -265,7 +264,7 @@ pub(super) fn window(sizes: &[u64], len_min: usize, sum_max: u64) -> Option<Rang
 pub(in crate::store) struct Totals {
     /// Length of the files outside redb.
     pub file_bytes: u64,
-    /// Size of the embedded files, and of the values in the table.
+    /// Size of the embedded files.
     pub table_bytes: u64,
     /// Most free space that a merge or a rewrite needs before it returns any.
     pub merge_bytes: u64,
@@ -273,9 +272,6 @@ pub(in crate::store) struct Totals {
     pub waste_bytes: u64,
     /// Most runs that a get searches.
     pub depth: usize,
-    /// See [`GroupRuns::unmigrated_bytes`] and [`GroupRuns::uncopied_bytes`].
-    pub unmigrated_bytes: Option<u64>,
-    pub uncopied_bytes: u64,
     pub(super) sections: [u64; Kind::ALL.len()],
     is_due: bool,
     is_due_if_quiet: bool,
@@ -287,11 +283,8 @@ impl Totals {
     pub(super) fn of(runs: &GroupRuns, sizes: Sizes) -> Totals {
         let values = runs.values.all();
         let mut totals = Totals {
-            table_bytes: runs.table_value_bytes(),
             waste_bytes: runs.values.dead_bytes(),
             depth: runs.stacks[Kind::Rows as usize].runs.len(),
-            unmigrated_bytes: runs.unmigrated_bytes(),
-            uncopied_bytes: runs.uncopied_bytes(),
             is_due: runs.values.due_rewrite(sizes, WasteLimit::BUSY).is_some(),
             is_due_if_quiet: runs.values.due_rewrite(sizes, WasteLimit::QUIET).is_some(),
             wasteful_file: values
@@ -334,12 +327,6 @@ impl Totals {
             merge_bytes: sum.merge_bytes.max(own.merge_bytes),
             waste_bytes: sum.waste_bytes + own.waste_bytes,
             depth: sum.depth.max(own.depth),
-            unmigrated_bytes: sum
-                .unmigrated_bytes
-                .into_iter()
-                .chain(own.unmigrated_bytes)
-                .reduce(u64::saturating_add),
-            uncopied_bytes: sum.uncopied_bytes + own.uncopied_bytes,
             is_due: sum.is_due || own.is_due,
             is_due_if_quiet: sum.is_due_if_quiet || own.is_due_if_quiet,
             wasteful_file: sum.wasteful_file.into_iter().chain(own.wasteful_file).min(),
@@ -352,11 +339,7 @@ impl Totals {
         self.wasteful_file.is_some_and(|file| file < below)
     }
 
-    pub(super) fn wants_merge(&self, limit: WasteLimit) -> bool {
+    pub fn wants_merge(&self, limit: WasteLimit) -> bool {
         self.is_due || limit.is_quiet && self.is_due_if_quiet || self.has_waste(limit.full_below)
-    }
-
-    pub fn has_work(&self, limit: WasteLimit) -> bool {
-        self.wants_merge(limit) || self.unmigrated_bytes.is_some()
     }
 }

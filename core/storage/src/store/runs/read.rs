@@ -89,7 +89,7 @@ impl RunReader {
     pub fn only(&self, directory: &RunDirectory, groups: &[GroupId]) -> Option<RunReader> {
         let own = groups.iter().filter_map(|group| Some((*group, self.group(*group)?.clone())));
         let catalog = Arc::new(Catalog { groups: own.collect(), ..*self.catalog });
-        let chunks = Arc::new((!catalog.has_value_table()).then(|| self.chunks.copy(groups))??);
+        let chunks = Arc::new(self.chunks.copy(groups)?);
         let _long_reader = Some(directory.add_reader(groups));
         Some(RunReader { totals: self.totals, catalog, chunks, gaps: Arc::default(), _long_reader })
     }
@@ -117,13 +117,8 @@ impl RunReader {
         self.gaps.to_merge.get().cloned()
     }
 
-    /// Returns the newest row of a key, or `Some(None)` if it is removed; `None` if no run has the key.
-    pub fn get(
-        &self,
-        group: GroupId,
-        key: &[u8],
-        revision: u64,
-    ) -> Result<Option<Option<FoundRow>>, StoreError> {
+    /// Returns the newest row of a key, unless it is removed.
+    pub fn get(&self, group: GroupId, key: &[u8], revision: u64) -> Result<Option<FoundRow>, StoreError> {
         let Some(own) = self.group(group) else { return Ok(None) };
         let (kind, hash, section) = (Kind::of(key), xxh3_64(key), section_bits(key, Some(key)));
         let has_revision = revision > 0 && kind != Kind::Rows;
@@ -145,13 +140,13 @@ impl RunReader {
             let Some(at) = row::find(&block, key).ok_or_else(|| file.malformed())? else { continue };
             let (end, body) = (u64::from(extent.offset) + at.end as u64, &block[at]);
             if body.is_empty() || own.boundary.hides(key, row::revision_of(body)) {
-                return Ok(Some(None));
+                return Ok(None);
             }
             let (row, _) = decode(own, file, body, Bytes::copy_from_slice)?;
             let inline_bytes = row.value.held().len() as u64;
             let origin = (inline_bytes > COPIED_BYTES_MAX && !info.is_embedded)
                 .then(|| FileValue { file: file.clone(), offset: end - inline_bytes });
-            return Ok(Some(Some(FoundRow { row, origin })));
+            return Ok(Some(FoundRow { row, origin }));
         }
         Ok(None)
     }
@@ -204,18 +199,11 @@ impl RunReader {
         }))
     }
 
-    /// The rows of a range from the highest key down, over those of the old tables.
-    pub fn scan_back<'a>(
-        &'a self,
-        boundary: &Boundary,
-        group: GroupId,
-        (start, end): (&[u8], &[u8]),
-        old: Option<Layer<'a>>,
-    ) -> Layer<'a> {
+    /// The rows of a range from the highest key down.
+    pub fn scan_back(&self, boundary: &Boundary, group: GroupId, (start, end): (&[u8], &[u8])) -> Layer<'_> {
         let Some(own) = self.group(group) else { return Box::new(iter::empty()) };
         let cursors = self.cursors((group, own), boundary, (start, Some(end)), true);
-        let mut rows =
-            backward::merge(cursors.into_iter().map(|cursor| layer(own, cursor)).chain(old).collect());
+        let mut rows = backward::merge(cursors.into_iter().map(|cursor| layer(own, cursor)).collect());
         let mut end = Some(Key::from(end));
         Box::new(iter::from_fn(move || {
             let (mut end, mut lowest, mut deletions) = (end.take(), Vec::new(), 0);
@@ -228,7 +216,7 @@ impl RunReader {
                     row => break row,
                 }
             };
-            if let Some(end) = end.filter(|_| deletions >= GAP_DELETIONS_MIN && own.migration.is_none()) {
+            if let Some(end) = end.filter(|_| deletions >= GAP_DELETIONS_MIN) {
                 self.gaps.note(SkippedDeletions { group, start: lowest[..].into(), end }, deletions);
             }
             row
@@ -328,7 +316,7 @@ impl RunScan {
         self.merged.advance().map(|()| found)
     }
 
-    /// Skips deletions. The group must have no rows in the old tables, which they would hide.
+    /// Skips deletions.
     pub fn next_row(&mut self) -> Result<Option<ViewRow>, StoreError> {
         let (mut start, mut last, mut deletions) = (self.start.take(), Vec::new(), 0);
         while let Some(cursor) = self.merged.first().filter(|cursor| cursor.rows.body().is_empty()) {

@@ -10,10 +10,7 @@ use super::{
     plan::{QUIET_WASTE_PARTS, Sizes, WASTE_PARTS, WasteLimit, window},
     values::{ValueFile, ValueFiles, ValueWriter},
 };
-use crate::{
-    STATE_FILE, StoreError,
-    store::{engine::required_bytes, format::Place},
-};
+use crate::{STATE_FILE, StoreError, store::engine::required_bytes};
 
 /// Fewest short files that are joined. With two, each checkpoint would rewrite its predecessor's values.
 const JOINED_FILES_MIN: usize = 4;
@@ -48,21 +45,14 @@ impl ValueFiles {
                     || own.file.info.number < limit.full_below && own.has_notable_waste()
             })
         };
-        // The migration still inserts files between the old places and the new ones, so no file may have both.
-        let first_new = files.partition_point(|own| own.first < Place::FIRST_NEW);
-        let eras = [0..first_new, first_new..files.len()];
         let dead_part = |at: &usize| (files[*at].dead_bytes << u32::BITS) / files[*at].file.info.weight;
         let Some(worst) = (0..files.len()).filter(|at| is_due(&files[*at])).max_by_key(dead_part) else {
-            return eras.into_iter().find_map(|era| {
-                // A file that must stay fits into no new file.
-                let bytes = |own| limit_of(own).map_or(sizes.file_bytes + 1, |_| own.live_bytes());
-                let bytes = Vec::from_iter(files[era.clone()].iter().map(bytes));
-                let short = window(&bytes, JOINED_FILES_MIN, sizes.file_bytes)?;
-                Some(era.start + short.start..era.start + short.end)
-            });
+            // A file that must stay fits into no new file.
+            let bytes = |own| limit_of(own).map_or(sizes.file_bytes + 1, |_| own.live_bytes());
+            return window(&Vec::from_iter(files.iter().map(bytes)), JOINED_FILES_MIN, sizes.file_bytes);
         };
         // Neighbours that are halfway to their own rewrite fill up the new file.
-        let (era, mut bytes) = (&eras[usize::from(worst >= first_new)], files[worst].live_bytes());
+        let mut bytes = files[worst].live_bytes();
         let mut joins = |at: &usize| {
             let (own, joined_bytes) = (&files[*at], bytes + files[*at].live_bytes());
             let is_halfway = limit_of(own).is_some_and(|limit| own.has_dead_part(2 * limit.due_parts()));
@@ -70,8 +60,8 @@ impl ValueFiles {
             bytes = if fits { joined_bytes } else { bytes };
             fits
         };
-        let before = (era.start..worst).rev().take_while(&mut joins).count();
-        Some(worst - before..worst + 1 + (worst + 1..era.end).take_while(joins).count())
+        let before = (0..worst).rev().take_while(&mut joins).count();
+        Some(worst - before..worst + 1 + (worst + 1..files.len()).take_while(joins).count())
     }
 }
 

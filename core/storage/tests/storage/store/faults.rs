@@ -7,40 +7,6 @@ use super::support::{GroupModel, apply, checkpoint, fill, open, random, read, va
 
 const GROUP: GroupId = GroupId(1);
 
-/// Flips single bits of a closed database. Opening and scrubbing either reports the damage, or finds every row
-/// unchanged because the bit was in free space. It never finds other rows.
-#[test]
-fn a_flipped_bit_is_found_or_harmless() {
-    let files = MemFiles::new();
-    let mut store = open(&files).unwrap();
-    let model = fill(&mut store, GROUP, 150, 8);
-    checkpoint(&mut store).unwrap();
-    drop(store);
-    let bytes = files.contents("state.redb").unwrap().len() as u64;
-    let mut random = random(21);
-    let (mut found, mut harmless) = (0, 0);
-    for _ in 0..250 {
-        let damaged = files.copy();
-        damaged.flip("state.redb", random() % bytes, 1 << (random() % 8));
-        let opened = open(&damaged).and_then(|store| {
-            store.scrub(GROUP)?;
-            read(&store, GROUP)
-        });
-        match opened {
-            Ok(rows) => {
-                assert!(rows == model, "other rows, and no error");
-                harmless += 1;
-            }
-            Err(error) => {
-                assert!(error.to_string().contains("state"), "{error}");
-                found += 1;
-            }
-        }
-    }
-    println!("{found} found, {harmless} harmless");
-    assert!(found > 20);
-}
-
 #[test]
 fn a_file_that_is_no_database_is_refused_untouched() {
     let whole = MemFiles::new();

@@ -4,8 +4,6 @@
 mod blocks;
 mod crash;
 mod faults;
-mod history;
-mod levels;
 mod model;
 mod reclaim;
 mod scrub;

@@ -3,22 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proptest::prelude::*;
-use storage::{
-    CheckpointDone, CheckpointJob, Format, InstallDone, InstallJob, MemFiles, ReadRows, RowMeta, Store,
-};
+use storage::{CheckpointDone, CheckpointJob, InstallDone, InstallJob, MemFiles, ReadRows, RowMeta, Store};
 use types::{GroupId, LogPosition};
 
 use super::support::{
-    AFTER_ALL, GroupModel, Model, change, checkpoint, fill, forget, history_keys, open, open_with, random,
-    read, read_back, snapshot, value, write_again,
+    AFTER_ALL, GroupModel, Model, change, checkpoint, fill, open, random, read, read_back, snapshot, value,
 };
 
 #[derive(Clone, Debug)]
 enum Op {
     Put { group: u64, key: Vec<u8>, bytes: usize, keep: bool },
     Delete { group: u64, key: Vec<u8>, keep: bool },
-    Forget { group: u64, row: prop::sample::Index, again: bool },
-    Upgrade(Format),
     BeginCheckpoint,
     BeginInstall { group: u64 },
     RunJob,
@@ -45,9 +40,6 @@ fn op() -> impl Strategy<Value = Op> {
         12 => (group(), key(), bytes, any::<bool>())
             .prop_map(|(group, key, bytes, keep)| Op::Put { group, key, bytes, keep }),
         4 => (group(), key(), any::<bool>()).prop_map(|(group, key, keep)| Op::Delete { group, key, keep }),
-        4 => (group(), any::<(prop::sample::Index, bool)>())
-            .prop_map(|(group, (row, again))| Op::Forget { group, row, again }),
-        1 => prop_oneof![Just(Format::PackedHistory), Just(Format::Levels)].prop_map(Op::Upgrade),
         4 => Just(Op::BeginCheckpoint),
         1 => group().prop_map(|group| Op::BeginInstall { group }),
         4 => Just(Op::RunJob),
@@ -95,7 +87,7 @@ impl World {
         let donor_model = groups.map(|group| (group, fill(&mut donor, group, 12, group.0)));
         checkpoint(&mut donor).unwrap();
         World {
-            store: open_with(&files, Format::First).unwrap(),
+            store: open(&files).unwrap(),
             files,
             donor,
             donor_model: BTreeMap::from(donor_model),
@@ -122,19 +114,6 @@ impl World {
         self.salt += 1;
         let value = bytes.map(|bytes| value(bytes, self.salt));
         change(&mut self.store, self.current.entry(group).or_default(), group, key, value, keep);
-    }
-
-    fn forget(&mut self, group: GroupId, row: prop::sample::Index, again: bool) {
-        if !self.installing.contains(&group)
-            && let Some(model) = self.current.get_mut(&group)
-            && let keys @ [_, ..] = &history_keys(model, u64::MAX)[..]
-        {
-            let key = row.get(keys);
-            forget(&mut self.store, model, group, std::slice::from_ref(key));
-            if again {
-                write_again(&mut self.store, model, group, key);
-            }
-        }
     }
 
     fn begin_install(&mut self, group: GroupId) {
@@ -187,7 +166,7 @@ impl World {
         self.jobs.clear();
         self.done.clear();
         self.installing.clear();
-        self.store = open_with(&self.files, Format::First).unwrap();
+        self.store = open(&self.files).unwrap();
         self.viewed = self.durable.clone();
         self.current = self.durable.clone();
         assert_eq!(self.store.memtable_bytes(), 0);
@@ -197,8 +176,6 @@ impl World {
         match op {
             Op::Put { group, key, bytes, keep } => self.apply(group, &key, Some(bytes), keep),
             Op::Delete { group, key, keep } => self.apply(group, &key, None, keep),
-            Op::Forget { group, row, again } => self.forget(GroupId(group), row, again),
-            Op::Upgrade(format) => self.store.allow_format(format),
             Op::BeginCheckpoint => {
                 if let Some(job) = self.store.begin_checkpoint() {
                     let mut model = self.current.clone();
@@ -270,11 +247,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_store_equals_a_plain_table(ops in proptest::collection::vec(op(), 1..80), upgraded: bool) {
+    fn the_store_equals_a_plain_table(ops in proptest::collection::vec(op(), 1..80)) {
         let mut world = World::new();
-        if upgraded {
-            world.step(Op::Upgrade(Format::Levels));
-        }
         for op in ops {
             world.step(op);
         }

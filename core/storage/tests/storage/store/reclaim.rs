@@ -1,54 +1,28 @@
-//! Deleted groups: their rows are removed in bounded steps, even if the machine stops between any two.
+//! Deleted groups: their rows and files are removed, and no checkpoint brings them back.
 
-use storage::{MemFiles, ReadRows, Store};
+use storage::{Files, MemFiles, ReadRows, STATE_FILE};
 use types::GroupId;
 
-use super::support::{GroupModel, apply, checkpoint, fill, open, read, value};
+use super::support::{checkpoint, fill, open, read, remove};
 
 const GONE: GroupId = GroupId(64);
 const OTHER: GroupId = GroupId(128);
 
-/// Runs one job, and returns whether the group is deleted.
-fn step(store: &mut Store) -> bool {
-    let job = store.begin_reclaim(GONE).expect("nothing else runs");
-    let done = job.run().expect("there is space");
-    store.finish_reclaim(done) == Some(GONE)
-}
-
 #[test]
-fn rows_go_step_by_step_and_no_other_group_changes() {
+fn a_group_goes_with_its_files_and_no_other_group_changes() {
     let files = MemFiles::new();
     let mut store = open(&files).unwrap();
-    let mut model = GroupModel::default();
-    for number in 0..2_500_u64 {
-        let key = format!("k{number}");
-        apply(
-            &mut store,
-            &mut model,
-            GONE,
-            key.as_bytes(),
-            Some(value(20 + 100 * (number as usize % 2), number)),
-        );
-    }
-    let other = fill(&mut store, OTHER, 50, 2);
+    fill(&mut store, GONE, 500, 1);
+    let other = fill(&mut store, OTHER, 5, 2);
     checkpoint(&mut store).unwrap();
-    store.forget(GONE);
-    let rows = |store: &Store| read(store, GONE).unwrap().rows.len();
-    let mut left = rows(&store);
-    let mut steps = 0;
-    while !step(&mut store) {
-        steps += 1;
-        assert!(rows(&store) < left, "each step removes some");
-        left = rows(&store);
-        assert!(store.groups().contains(&GONE), "it is listed while anything of it is left");
-        // After a crash, removed rows stay removed.
-        drop(store);
-        store = open(&files).unwrap();
-        assert_eq!(rows(&store), left);
-    }
-    assert!(steps > 0, "several steps");
-    assert_eq!(store.groups(), [OTHER]);
-    assert_eq!(rows(&store), 0);
+    assert!(files.list().unwrap().len() > 1);
+    remove(&mut store, GONE);
+    drop(store);
+    let mut store = open(&files).unwrap();
+    // The next job removes the files.
+    store.begin_merge().map(|job| job.run()).transpose().unwrap();
+    assert_eq!((store.groups(), files.list().unwrap()), (vec![OTHER], vec![STATE_FILE.to_owned()]));
+    assert!(read(&store, GONE).unwrap().rows.is_empty());
     assert_eq!(read(&store, OTHER).unwrap(), other);
     assert_eq!(store.scrub(OTHER).unwrap(), other.state.state_hash);
 }

@@ -3,14 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use storage::{
-    Files, Format, Identity, MemFiles, STATE_FILE, Store, Wal, WalOptions,
+    Files, Identity, MemFiles, STATE_FILE, Store, Wal, WalOptions,
     scrub::{SCRUB_FILE, Scrubber},
     segments::{Block, block_key, file_name},
     wal::DurableFrames,
 };
 use types::{ClusterId, Entry, GroupId, GroupWrite, Limits, NodeId, Now, WriteBatch, WriteSeq};
 
-use super::support::{GroupModel, apply, checkpoint, fill, open_with, value};
+use super::support::{GroupModel, apply, checkpoint, fill, open, value};
 
 const GROUP: GroupId = GroupId(64);
 /// At this rate, a step verifies one leaf or one block.
@@ -27,7 +27,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Fixture {
         let files = MemFiles::new();
-        let store = open_with(&files, Format::Levels).unwrap();
+        let store = open(&files).unwrap();
         Fixture { files, store, log: DurableFrames::default(), now: Now::default() }
     }
 
@@ -78,7 +78,7 @@ impl Fixture {
 fn damage_in_any_row_or_value_of_the_state_file_is_found() {
     let mut fixture = Fixture::new();
     let rows =
-        Vec::from_iter((0..30).map(|salt| [value(900, salt), value(700 + 300 * salt as usize, 100 + salt)]));
+        Vec::from_iter((0..30).map(|salt| [value(900, salt), value(700 + 100 * salt as usize, 100 + salt)]));
     for [key, value] in &rows {
         fixture.put(key, Some(value.clone()));
     }
@@ -206,11 +206,11 @@ fn damage_in_any_frame_of_the_log_is_found_until_its_segment_is_freed() {
     fixture.add_segment(0);
     let identity = Identity { cluster: ClusterId([3; 16]), node: NodeId(1) };
     let options = WalOptions::new(256 * 1024, 300, 5);
-    let open = || Wal::open(Arc::new(fixture.files.clone()), &identity, options).unwrap().0;
-    let (mut wal, mut places) = (open(), vec![(1, 100)]);
+    let open_log = || Wal::open(Arc::new(fixture.files.clone()), &identity, options).unwrap().0;
+    let (mut wal, mut places) = (open_log(), vec![(1, 100)]);
     for (index, bytes) in (1..).zip([100, 200_000, 100, 90_000, 90_000, 100, 150_000, 100]) {
         if index == 5 {
-            wal = open();
+            wal = open_log();
         }
         let entries = vec![Entry { index, term: 1, data: value(bytes, index).into() }];
         let groups = vec![GroupWrite { group: GROUP, reset: None, entries, hard_state: None }];

@@ -1,29 +1,40 @@
 //! The space of deleted rows returns to the file system while the store is used, even if the machine stops at any
 //! point.
 
-use storage::{MemFiles, ShrinkResult, Store};
+use std::ops::Range;
+
+use storage::{MemFiles, ReadRows, ShrinkResult, Store};
 use types::GroupId;
 
-use super::support::{GroupModel, apply, checkpoint, open, random, read, value};
+use super::support::{GroupModel, apply, checkpoint, open, random, read, remove, value};
 
 const GROUP: GroupId = GroupId(1);
 /// Free space that the copy must leave, in bytes.
 const LEAVES_BYTES: u64 = 8 << 20;
 
-/// A store whose file is mostly free: `rows` large rows were written, and all but one in ten deleted.
-fn mostly_deleted(files: &MemFiles, rows: u64) -> (Store, GroupModel) {
-    let mut store = open(files).unwrap();
-    let mut model = GroupModel::default();
-    let key = |number: u64| format!("key/{number:04}").into_bytes();
-    for number in 0..rows {
-        let bytes = [50, 9_000][(number % 2) as usize];
-        apply(&mut store, &mut model, GROUP, &key(number), Some(value(bytes, number)));
+/// Adds groups of about 100 KB each. Their files are so short that the state file has them.
+fn add_groups(store: &mut Store, numbers: Range<u64>) {
+    for group in numbers.map(|number| GroupId(64 + number)) {
+        for key in 0..6 {
+            apply(store, &mut GroupModel::default(), group, &[key], Some(vec![key; 16_384]));
+        }
+    }
+    checkpoint(store).unwrap();
+}
+
+fn remove_groups(store: &mut Store, numbers: Range<u64>) {
+    numbers.for_each(|number| remove(store, GroupId(64 + number)));
+}
+
+/// A store whose file is mostly free, before the pages of its last group.
+fn mostly_deleted(files: &MemFiles, groups: u64) -> (Store, GroupModel) {
+    let (mut store, mut model) = (open(files).unwrap(), GroupModel::default());
+    add_groups(&mut store, 0..groups);
+    for number in 0..groups / 2 {
+        apply(&mut store, &mut model, GROUP, &number.to_be_bytes(), Some(value(4_000, number)));
     }
     checkpoint(&mut store).unwrap();
-    for number in (0..rows).filter(|number| number % 10 != 1) {
-        apply(&mut store, &mut model, GROUP, &key(number), None);
-    }
-    checkpoint(&mut store).unwrap();
+    remove_groups(&mut store, 0..groups);
     (store, model)
 }
 
@@ -38,7 +49,7 @@ fn shrink(store: &mut Store) -> ShrinkResult {
 #[test]
 fn the_file_is_shorter_and_holds_the_same() {
     let files = MemFiles::new();
-    let (mut store, model) = mostly_deleted(&files, 600);
+    let (mut store, model) = mostly_deleted(&files, 60);
     let before = files.used_bytes();
     let shrunk = shrink(&mut store);
     assert_eq!((shrunk.before_bytes, shrunk.after_bytes), (before, files.used_bytes()));
@@ -54,40 +65,22 @@ fn the_file_is_shorter_and_holds_the_same() {
 #[test]
 fn without_a_request_only_a_file_that_lost_data_is_copied() {
     let files = MemFiles::new();
-    let (mut store, mut model) = (open(&files).unwrap(), GroupModel::default());
-    let mut is_copied_after = |keys: std::ops::Range<u64>, value: Option<Vec<u8>>| {
-        keys.for_each(|key| apply(&mut store, &mut model, GROUP, &key.to_be_bytes(), value.clone()));
-        checkpoint(&mut store).unwrap();
-        let syncs = files.syncs();
-        let done = store.begin_shrink(false, LEAVES_BYTES).unwrap().run().unwrap();
+    let mut store = open(&files).unwrap();
+    let check = |store: &mut Store| {
+        let mut job = store.begin_shrink(false, LEAVES_BYTES).unwrap();
+        job.release_pages_first();
+        let done = job.run().unwrap();
         let shrunk = done.shrunk();
         store.finish_shrink(done);
-        (files.syncs() > syncs).then_some(shrunk)
+        shrunk
     };
-    for first in (0..80).step_by(10) {
-        assert_eq!(
-            is_copied_after(first..first + 10, Some(value(1_000_000, first))),
-            None,
-            "from key {first}"
-        );
+    for first in (0..600).step_by(100) {
+        add_groups(&mut store, first..first + 100);
+        let shrunk = check(&mut store);
+        assert_eq!(shrunk.after_bytes, shrunk.before_bytes, "from group {first}");
     }
-    // The engine frees the pages of a checkpoint only during later ones.
-    let shrunk = [0..60, 60..61, 61..62].into_iter().find_map(|keys| is_copied_after(keys, None));
-    let shrunk = shrunk.expect("most of the data is gone");
-    assert!(shrunk.after_bytes < shrunk.before_bytes / 2, "{shrunk:?}");
-}
-
-#[test]
-fn a_job_that_releases_pages_sees_the_last_deletions() {
-    let files = MemFiles::new();
-    let (mut store, mut model) = (open(&files).unwrap(), GroupModel::default());
-    for value in [Some(value(1_000_000, 0)), None] {
-        (0..40u64).for_each(|key| apply(&mut store, &mut model, GROUP, &key.to_be_bytes(), value.clone()));
-        checkpoint(&mut store).unwrap();
-    }
-    let mut job = store.begin_shrink(false, LEAVES_BYTES).unwrap();
-    job.release_pages_first();
-    let shrunk = job.run().unwrap().shrunk();
+    remove_groups(&mut store, 0..550);
+    let shrunk = check(&mut store);
     assert!(shrunk.after_bytes < shrunk.before_bytes / 2, "{shrunk:?}");
 }
 
@@ -96,26 +89,21 @@ fn a_job_that_releases_pages_sees_the_last_deletions() {
 #[test]
 fn the_store_is_used_while_its_file_is_replaced() {
     let files = MemFiles::new();
-    let (mut store, mut model) = mostly_deleted(&files, 200);
-    let mut reader = store.open_snapshot(GROUP, 4_096).unwrap();
-    let pieces = read(&store, GROUP).unwrap();
+    let (mut store, mut model) = mostly_deleted(&files, 20);
+    let reader = store.checkpoint();
     let job = store.begin_shrink(true, LEAVES_BYTES).unwrap();
     assert!(store.begin_shrink(true, LEAVES_BYTES).is_none(), "one at a time");
     apply(&mut store, &mut model, GROUP, b"meanwhile", Some(value(500, 1)));
     let behind = store.begin_checkpoint().unwrap();
     let done = job.run().unwrap();
-    assert!(job.is_read(), "the snapshot and the store read the old file");
+    assert!(job.is_read(), "the reader and the store read the old file");
     let written = behind.run().unwrap();
     store.finish_shrink(done);
     store.finish_checkpoint(written);
     assert_eq!(read(&store, GROUP).unwrap(), model);
-    let mut bytes = 0;
-    while let Some(piece) = reader.next_chunk().unwrap() {
-        bytes += piece.data.len();
-    }
-    assert!(bytes > pieces.rows.len());
-    assert!(!job.is_read(), "the last piece releases the checkpoint");
+    assert!(reader.get(GROUP, &0_u64.to_be_bytes()).unwrap().is_some() && job.is_read());
     drop(reader);
+    assert!(!job.is_read());
     drop((job, store));
     files.crash(&mut || 0);
     assert_eq!(read(&open(&files).unwrap(), GROUP).unwrap(), model);
@@ -124,7 +112,7 @@ fn the_store_is_used_while_its_file_is_replaced() {
 #[test]
 fn without_room_for_a_copy_the_file_stays() {
     let files = MemFiles::new();
-    let (mut store, model) = mostly_deleted(&files, 600);
+    let (mut store, model) = mostly_deleted(&files, 60);
     let before = files.used_bytes();
     for free_bytes in [0, 1 << 20, 8 << 20] {
         files.set_capacity(Some(before + free_bytes));
@@ -143,11 +131,11 @@ fn without_room_for_a_copy_the_file_stays() {
 #[test]
 fn without_room_for_a_copy_the_file_is_shortened_in_place() {
     let files = MemFiles::new();
-    let (mut store, mut model) = mostly_deleted(&files, 600);
+    let (mut store, mut model) = mostly_deleted(&files, 60);
     let before = files.used_bytes();
     storage::reserve::fill(&files).unwrap();
     files.set_capacity(Some(files.used_bytes()));
-    let reader = store.open_snapshot(GROUP, 4_096).unwrap();
+    let reader = store.checkpoint();
     assert_eq!(store.compact().unwrap(), None, "somebody reads it");
     drop(reader);
     let (was, is) = store.compact().unwrap().expect("nobody else reads it");
@@ -168,7 +156,7 @@ fn stop_everywhere(shorten: &dyn Fn(&mut Store) -> bool) {
     let (mut old, mut new) = (0, 0);
     for operations in 0.. {
         let files = MemFiles::new();
-        let (mut store, model) = mostly_deleted(&files, 60);
+        let (mut store, model) = mostly_deleted(&files, 8);
         let before = files.contents("state.redb").unwrap().len();
         files.halt_after(operations);
         let succeeded = shorten(&mut store);

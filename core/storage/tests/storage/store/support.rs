@@ -3,26 +3,19 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use storage::{
-    Format, GroupState, MemFiles, ReadRows, Row, RowMeta, SnapshotPiece, Store, StoreError, StoreOptions,
-    WriteRows, rows::row_hash,
+    GroupState, MemFiles, ReadRows, Row, RowMeta, SnapshotPiece, Store, StoreError, StoreOptions, WriteRows,
+    rows::row_hash,
 };
 use types::{
     GroupId, LeaseId,
-    limits::{RESERVED_KEY_PREFIX, SNAPSHOT_CHUNK_BYTES, is_history_key},
+    limits::{RESERVED_KEY_PREFIX, SNAPSHOT_CHUNK_BYTES},
 };
 
 /// A small cache, so that pages are evicted while they are written.
 pub const OPTIONS: StoreOptions = StoreOptions { cache_bytes: 64 * 1024 };
 
 pub fn open(files: &MemFiles) -> Result<Store, StoreError> {
-    open_with(files, Format::Levels)
-}
-
-/// Opens a store whose jobs may write this format.
-pub fn open_with(files: &MemFiles, format: Format) -> Result<Store, StoreError> {
-    let mut store = Store::open(Arc::new(files.clone()), OPTIONS)?;
-    store.allow_format(format);
-    Ok(store)
+    Store::open(Arc::new(files.clone()), OPTIONS)
 }
 
 /// SplitMix64.
@@ -127,40 +120,6 @@ fn kept_key(key: &[u8], revision: u64) -> Vec<u8> {
     [&RESERVED_KEY_PREFIX[..], b"v", key, &revision.to_be_bytes()].concat()
 }
 
-/// Applies one entry that removes these rows from the history.
-pub fn forget(store: &mut Store, model: &mut GroupModel, group: GroupId, keys: &[Vec<u8>]) {
-    let mut state = store.state(group);
-    for key in keys {
-        let row = model.rows.remove(key).expect("the model has it");
-        assert_eq!(store.meta(group, key).expect("the disk is good"), Some(RowMeta::of(&row)));
-        state.state_hash = state.state_hash.wrapping_sub(row_hash(key, &RowMeta::of(&row)));
-        store.delete(group, key);
-    }
-    state.applied_index += 1;
-    store.set_state(group, state);
-    model.state = state;
-}
-
-/// Applies one entry that writes a row of the history again after its removal, as a restored backup can.
-pub fn write_again(store: &mut Store, model: &mut GroupModel, group: GroupId, key: &[u8]) {
-    let mut state = store.state(group);
-    state.applied_index += 1;
-    state.revision += 1;
-    let value = value(state.revision as usize % 2 * 100, state.revision);
-    let row = Row { create_revision: 1, mod_revision: state.revision, version: 1, lease: None, value };
-    state.state_hash = state.state_hash.wrapping_add(row_hash(key, &RowMeta::of(&row)));
-    model.rows.insert(key.to_vec(), row.clone());
-    store.put(group, key, row);
-    store.set_state(group, state);
-    model.state = state;
-}
-
-/// The keys of a group's history that were written up to this revision.
-pub fn history_keys(model: &GroupModel, revision: u64) -> Vec<Vec<u8>> {
-    let rows = model.rows.iter().filter(|(key, row)| is_history_key(key) && row.mod_revision <= revision);
-    rows.map(|(key, _)| key.clone()).collect()
-}
-
 /// Writes a checkpoint.
 pub fn checkpoint(store: &mut Store) -> Result<(), StoreError> {
     if let Some(job) = store.begin_checkpoint() {
@@ -168,6 +127,13 @@ pub fn checkpoint(store: &mut Store) -> Result<(), StoreError> {
         store.finish_checkpoint(done);
     }
     Ok(())
+}
+
+/// Removes a group in one commit.
+pub fn remove(store: &mut Store, group: GroupId) {
+    store.forget(group);
+    let done = store.begin_reclaim(group).expect("nothing else runs").run().expect("there is space");
+    assert_eq!(store.finish_reclaim(done), Some(group));
 }
 
 /// All rows and the state of a group.

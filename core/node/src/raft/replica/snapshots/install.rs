@@ -104,7 +104,7 @@ impl LocalReplica {
 
     /// Approximate size of a snapshot with its blocks.
     pub(super) fn stored_bytes(&self, store: &Store) -> u64 {
-        let usage = store.usage().and_then(|usage| usage.get(&self.id()));
+        let usage = store.usage().get(&self.id());
         usage.map_or(store.file_bytes(), |usage| usage.state_file_bytes() + usage.segment_bytes)
     }
 
