@@ -1,7 +1,5 @@
 //! The kinds of sections, with everything that a reader or a restore must know about each kind.
 
-use types::{Feature, versions};
-
 /// The state that sections belong to. Within a shard, the subjects follow each other in this order. A restore relies on
 /// the order, for example to find the lease of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,17 +160,6 @@ impl Kind {
     /// The first format that has this kind.
     pub fn format(self) -> u32 {
         if self as u32 <= Kind::End as u32 { 1 } else { 2 }
-    }
-
-    /// The cluster version that a restore of this kind needs. The keyspace's contract may need a later version.
-    pub fn cluster_version(self) -> u32 {
-        match self {
-            Kind::Pages | Kind::RedisKeys => Feature::Pages.since(),
-            Kind::Functions => Feature::FourthRedisCommands.since(),
-            Kind::Named => Feature::Schedules.since(),
-            _ if self.format() > 1 => Feature::CompleteRestores.since(),
-            _ => versions::FIRST,
-        }
     }
 
     /// The window of the kind; `None` if a section is sent alone, after all earlier sections.

@@ -20,7 +20,6 @@ use types::{
 
 use crate::{
     api::NodeConfig,
-    catalog::records,
     directory::{Directory, Keyspace},
     engines::Engines,
     leaderless::ReadOnlyRows,
@@ -281,16 +280,6 @@ impl ShardView {
     pub fn register(&self, key: &[u8]) -> Result<Register, StoreError> {
         let stored = self.rows.get(self.group, key)?.map(|stored| stored.value).unwrap_or_default();
         Register::decode(stored.into()).map_err(|error| self.corrupt(error.to_string()))
-    }
-
-    /// The cluster's version in the checkpoint.
-    ///
-    /// # Errors
-    /// When the row cannot be read.
-    pub fn cluster_version(&self) -> Result<u32, StoreError> {
-        let row = self.rows.get(GroupId::META, &records::version_key())?;
-        let recorded = records::recorded_version(row.as_ref()).map_err(|reason| self.corrupt(reason))?;
-        Ok(recorded.max(types::versions::FLOOR))
     }
 
     /// Whether the values of a leaderless keyspace depend on changes that are not here.

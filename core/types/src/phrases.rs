@@ -18,9 +18,6 @@ pub const BEFORE_HOLDERS: &str = "; the replicas are on nodes ";
 /// In an error of the Redis API whose command may have been applied.
 pub const OUTCOME_UNKNOWN: &str = "OUTCOME UNKNOWN";
 
-/// The whole refusal of the releases that cannot check a restore.
-pub const NO_RESTORE_CHECK: &str = "the path /v1/restore/check does not exist";
-
 /// The start of a warning about the placement of shards. All nodes report these warnings.
 pub const PLACER: &str = "placer: ";
 /// The start of the warning about a change of nodes that cannot continue.

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, io, time::Duration};
 
 use access::Need;
 use backup::{Abort, Kind, Section, state_records::PendingWrites};
-use backups::{Authority, ExportError, Majority, ShardExport, check_first_format, pending_write};
+use backups::{Authority, ExportError, Majority, ShardExport, pending_write};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gateway::{NodeHandle, Scope, unexpected};
@@ -38,8 +38,6 @@ pub struct ShardRequest {
     pub keyspace: String,
     /// The shard's number.
     pub shard: u32,
-    /// The format whose kinds of sections the client reads.
-    pub format: u32,
     /// Whether the node sends its own copy, without asking a majority.
     pub is_eventual: bool,
     /// The users of the etcd API.
@@ -69,7 +67,7 @@ async fn stream(
     deadline: Instant,
     place: OwnedSemaphorePermit,
 ) -> Result<SectionStream, Problem> {
-    let ShardRequest { cluster, keyspace, shard, format, is_eventual, users, known, fork } = request;
+    let ShardRequest { cluster, keyspace, shard, is_eventual, users, known, fork } = request;
     let needs = [Need::Copy(keyspace.clone().into())];
     let (node, runtime) = (node.under(needs.to_vec()), Handle::current());
     let calls = ServerCalls::new(node.clone());
@@ -84,11 +82,6 @@ async fn stream(
         Some(fork) => node.forked(&keyspace, shard, fork).await?,
         None => node.checkpointed(&keyspace, shard, session, deadline).await?,
     };
-    if format == 1
-        && let Err(ExportError::Failed(problem)) = check_first_format(&view)
-    {
-        return Err(problem);
-    }
     if !is_eventual
         && view.contract.replication == Replication::Leaderless
         && view.lacks_causes().unwrap_or(false)
@@ -111,7 +104,6 @@ async fn stream(
             keyspace: &keyspace,
             shard,
             view: &view,
-            format,
             users,
             known: &known,
             authority,
@@ -129,13 +121,8 @@ async fn stream(
         if let Err(ExportError::Failed(Problem { message, .. })) = exported {
             // Log filters of earlier releases name this target.
             tracing::warn!(target: "api_http::backup", keyspace, shard, problem = message, "a backup was not sent completely");
-            // Format 1 has no section for the reason, so the connection breaks instead.
-            let last = match format {
-                1 => Err(io::Error::other(message)),
-                _ => Ok(Section::of(Kind::Abort, &Abort { reason: message }).encode().into()),
-            };
             // A client that has disconnected needs no error.
-            let _ = send(last);
+            let _ = send(Ok(Section::of(Kind::Abort, &Abort { reason: message }).encode().into()));
         }
     });
     Ok(stream)

@@ -1,8 +1,7 @@
-//! The export of a stopped node, in the newest format.
+//! The export of a stopped node.
 
 use std::collections::BTreeSet;
 
-use backup::FORMAT;
 use backups::{Authority, Emit, ExportError, ShardExport};
 use futures_util::FutureExt;
 use gateway::SavedUsers;
@@ -34,7 +33,7 @@ pub fn export_shard(
         _ => None,
     };
     let authority = Authority::Stopped { unconfirmed_entries };
-    ShardExport { keyspace, shard, view: &view, format: FORMAT, users, known, authority, origin, cut: None }
+    ShardExport { keyspace, shard, view: &view, users, known, authority, origin, cut: None }
         .run(emit)
         .now_or_never()
         .expect("a stopped node asks no majority")

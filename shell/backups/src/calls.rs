@@ -81,11 +81,9 @@ fn is_write(op: &Op) -> bool {
         }
         Op::Query(_)
         | Op::Provisional(_)
-        | Op::Catalog(
-            CatalogOp::Show
-            | CatalogOp::Fact(FactOp::Get)
-            | CatalogOp::Reshard(ReshardOp::Show),
-        ) => false,
+        | Op::Catalog(CatalogOp::Show | CatalogOp::Fact(FactOp::Get) | CatalogOp::Reshard(ReshardOp::Show)) => {
+            false
+        }
         _ => true,
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use backup::{Kind, LocalCopy, Origin, Section, SectionBuilder, Shard, Users};
+use backup::{FORMAT, Kind, LocalCopy, Origin, Section, SectionBuilder, Shard, Users};
 use futures_util::future::LocalBoxFuture;
 use node::backup::ShardView;
 use prost::Message;
@@ -72,8 +72,6 @@ pub struct ShardExport<'a> {
     pub shard: u32,
     /// The shard's data.
     pub view: &'a ShardView,
-    /// The format whose kinds of sections the receiver reads.
-    pub format: u32,
     /// The users of the etcd API.
     pub users: Option<Vec<u8>>,
     /// Digests of the closed segments that the receiver has.
@@ -134,29 +132,24 @@ impl<'a> ShardExport<'a> {
 
     async fn emit_sections(mut self, emit: Emit<'_>) -> Result<(), ExportError> {
         let replication = self.view.contract.replication;
-        let is_raft = replication == Replication::Raft;
         emit(Section::of(Kind::Shard, &self.head()?))?;
         if let Some(value) = self.users.take() {
             emit(Section::of(Kind::Users, &Users { value }))?;
         }
-        if is_raft {
+        if replication == Replication::Raft {
             leases::export(&self, emit)?;
         }
         let mut sum = keys::export(&self, emit).await?;
-        if is_raft {
-            if self.format > 1 {
+        match replication {
+            Replication::Raft => {
                 redis::export(self.view, &mut sum, emit)?;
-            }
-            idempotency::export(&self, emit)?;
-            if self.format > 1 {
+                idempotency::export(&self, emit)?;
                 streams::export(self.view, self.known, emit)?;
                 provisional::export(self.view, emit)?;
+                leases::export_times(&self, emit).await?;
             }
-            leases::export_times(&self, emit).await?;
-        } else if replication == Replication::Leaderless && self.format > 1 {
-            leaderless::export_superseded(self.view, emit)?;
-        } else if replication == Replication::Paxos && self.format > 1 {
-            paxos::export_idempotency(self.view, emit)?;
+            Replication::Leaderless => leaderless::export_superseded(self.view, emit)?,
+            Replication::Paxos => paxos::export_idempotency(self.view, emit)?,
         }
         emit(Section::of(Kind::ShardEnd, &sum))
     }
@@ -180,7 +173,7 @@ impl<'a> ShardExport<'a> {
             shard: self.shard,
             revision: state.revision,
             node: view.node.0,
-            format: if self.format > 1 { self.format } else { 0 },
+            format: FORMAT,
             index: state.applied_index,
             cut: self.cut.unwrap_or(0),
             lease_floor: if replication == Replication::Raft {

@@ -9,7 +9,6 @@ compile_error!("feature `planted` contains deliberate bugs: it needs debug asser
 
 mod calls;
 mod export;
-mod first_format;
 mod generation;
 mod majority;
 mod notes;
@@ -24,7 +23,6 @@ pub mod withheld;
 
 pub use calls::{Call, NodeCalls, WriteCount};
 pub use export::{Authority, Emit, ExportError, ShardExport};
-pub use first_format::check_first_format;
 pub use generation::generation_among;
 pub use majority::Majority;
 pub use passes::{PassBudget, continue_pass};

@@ -1,9 +1,6 @@
 //! The facts from earlier sections that a restore needs later. Each section may arrive at another node, so the notes
 //! are a record of the meta group, `restore/KEYSPACE/notes`. Offsets are in further records,
 //! `restore/KEYSPACE/offsets/PAGE`.
-//!
-//! The notes are apart from the restore's mark, whose bytes the nodes up to release 0.4.0 compare. Such a node adds
-//! nothing to the notes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

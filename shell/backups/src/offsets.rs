@@ -4,7 +4,7 @@
 //! or without a majority. A group would then skip the new records that get the lost offsets.
 //!
 //! A node applies the rule at the end of a restore. The command line has read the whole backup, and applies the rule
-//! before it sends the offsets, since a node up to release 0.4.0 does not.
+//! before it sends the offsets too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,7 +12,7 @@ use keyspace::{Command, LeaseOutcome, Outcome, Query, QueryAnswer, Restore};
 use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, ReplyBody};
 use quorate_api::backup::SectionRestored;
 use types::{
-    ClusterVersion, ErrorCode, Feature, Problem,
+    ErrorCode, Problem,
     contract::{Read, Replication},
     lease::{CHOSEN_LEASES_END, LEASE_ID_MAX},
     limits::SHARDS_MAX,
@@ -157,7 +157,7 @@ async fn take_head(target: &Target<'_>, info: &KeyspaceInfo, section: &Section) 
     let assigned = entries.saturating_mul(info.contract.shards.into());
     let saved_floor =
         head.lease_floor.max(if assigned > 0 { CHOSEN_LEASES_END.saturating_add(assigned) } else { 0 });
-    if saved_floor > 0 && target.has_reshards() {
+    if saved_floor > 0 {
         // IDs count a shard's entries from its floor, so the saved floor would assign them again. The floor of a client's
         // own head already covers the revisions up to `least`.
         let skipped = first.saturating_sub(if text.is_some() { head.revision } else { least });
@@ -230,16 +230,6 @@ impl<'a> Target<'a> {
     /// The same destination, for requests that need only the permission for a restore.
     pub(crate) fn as_admin(&self) -> Target<'a> {
         Target { is_admin: true, ..self.clone() }
-    }
-
-    /// Whether the cluster has the steps for data from other shards.
-    pub(crate) fn has_reshards(&self) -> bool {
-        self.node.cluster_version().has(Feature::Reshard)
-    }
-
-    /// Whether all nodes know the gaps of recoveries.
-    pub(crate) fn has_gaps(&self) -> bool {
-        self.node.cluster_version().has(Feature::RecoveryGaps)
     }
 
     /// The time limit of the next request.
@@ -366,17 +356,13 @@ impl<'a> Target<'a> {
     /// Begins the restore in a shard's group. The rest of its history is removed first: no version that is restored
     /// may exist from before. Returns the shard's revision.
     async fn begin_shard(&self, revision: u64) -> Result<u64, Problem> {
-        let replaces = self.replace && self.node.cluster_version().has(Feature::IdempotencyTime);
+        let replaces = self.replace;
         while self.has_time() {
             let command =
                 Command::Restore { shard: self.shard, restore: Restore::Begin { revision, replaces } };
             match self.command(command).await? {
                 Outcome::Restored { revision } => return Ok(revision),
                 Outcome::Conflict { revision, .. } => {
-                    if self.replace && !replaces {
-                        // A keyspace that was only emptied may still be in the restore of another backup.
-                        self.command(Command::Restore { shard: self.shard, restore: Restore::End }).await?;
-                    }
                     let compact = Command::Compact { revision, shard: Some(self.shard) };
                     self.command(compact).await?;
                     self.node.sleep(HISTORY_PAUSE).await;

@@ -5,7 +5,7 @@
 //! subtracted from the counter, until an operator returns it.
 //!
 //! A node applies the rule at the end of a shard's provisional writes. The command line has read the whole backup, and
-//! applies the rule before it sends the reservations, since a node up to release 0.4.0 does not.
+//! applies the rule before it sends the reservations too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

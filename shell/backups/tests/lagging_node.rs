@@ -52,7 +52,7 @@ impl NodeCalls for NodeWith {
     }
 
     fn cluster_version(&self) -> u32 {
-        types::Feature::Standby.since()
+        types::versions::FLOOR
     }
 
     fn knows_fact(&self, _: &str, _: &[u8]) -> bool {

@@ -31,8 +31,6 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// Options for the backup of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupOptions {
-    /// The format of the sections. Format 2 adds streams and other state; 0 means format 1.
-    pub format: u32,
     /// Whether the node sends its own copy, without asking a majority.
     pub is_eventual: bool,
     /// Digests of closed segments whose batches the node leaves out, 16 bytes each. The limit is
@@ -213,10 +211,8 @@ impl Keyspace {
     }
 
     fn backup_path(&self, shard: u32, options: &BackupOptions) -> String {
-        let mut path = format!("{}/backup?shard={shard}", self.path());
-        if options.format > 1 {
-            path += &format!("&format={}", options.format);
-        }
+        // Nodes of release 0.7.0 send format 1 by default.
+        let mut path = format!("{}/backup?shard={shard}&format=2", self.path());
         if options.is_eventual {
             path += "&read=eventual";
         }

@@ -196,11 +196,6 @@ impl Census {
         shard
     }
 
-    /// Leaves all streams unspread in shard 0, as a cluster below version 10 needs them.
-    pub fn keep_streams_together(&mut self) {
-        self.streams.shards = 1;
-    }
-
     /// The number of the leases that clients have granted, the number of their keys, and the first keys.
     pub fn granted_leases(&self) -> (u64, u64, &[Vec<u8>]) {
         (self.leases.granted.len() as u64, self.leased_keys, &self.first_leased_keys)

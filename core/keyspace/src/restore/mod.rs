@@ -263,11 +263,6 @@ impl RestoredRow {
 }
 
 impl RestoredOnce {
-    /// Whether the command changed only streams or consumer groups.
-    pub fn is_of_streams(&self) -> bool {
-        self.outcome.get(1) == Some(&crate::codec::kind::OUTCOME_STREAM)
-    }
-
     fn validate(&self) -> Result<(), Problem> {
         check("the length of an idempotency key", self.key.len(), 1..=IDEMPOTENCY_KEY_BYTES_MAX)?;
         let what = format_args!("the outcome of idempotency key {}", self.key.escape_ascii());

@@ -14,7 +14,6 @@ fn the_phrases_are_those_that_released_programs_search_for() {
     assert_eq!(phrases::SWITCHED, "got other shards while the request waited");
     assert_eq!(phrases::BEFORE_HOLDERS, "; the replicas are on nodes ");
     assert_eq!(phrases::OUTCOME_UNKNOWN, "OUTCOME UNKNOWN");
-    assert_eq!(phrases::NO_RESTORE_CHECK, "the path /v1/restore/check does not exist");
     assert_eq!(phrases::PLACER, "placer: ");
     assert_eq!(phrases::CHANGE_WAITS, "the change of nodes waits");
     assert_eq!(phrases::LAST_BACKUP, "the last backup");

@@ -63,9 +63,8 @@ const RESHARD: Parameter = Parameter::query(
 );
 const FORMAT_WANTED: Parameter = Parameter::query(
     "format",
-    || json!({"type": "integer", "minimum": 1, "maximum": FORMAT, "default": 1}),
-    "Format of the sections. Format 1 has keys, leases and idempotency keys, and is refused for a shard with other data. \
-     Format 2 adds streams, pages and other state.",
+    || json!({"type": "integer", "minimum": FORMAT, "maximum": FORMAT, "default": FORMAT}),
+    "Format of the sections.",
 );
 
 const READ: Parameter = Parameter::query(
@@ -138,10 +137,9 @@ async fn read_increment(
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
     let shard = query.shard()?;
-    let format = match query.known("format")?.map_or(Ok(1), u32::try_from) {
-        Ok(format @ 1..=FORMAT) => format,
-        _ => return Err(params::malformed("format", &format!("one whole number from 1 to {FORMAT}"))),
-    };
+    if query.known("format")?.is_some_and(|format: u64| format != u64::from(FORMAT)) {
+        return Err(params::malformed("format", &FORMAT.to_string()));
+    }
     let is_eventual = is_eventual(&mut query)?;
     let fork = cut::fork(&mut query)?;
     query.end("shard, format, read, cut, index")?;
@@ -164,8 +162,7 @@ async fn read_increment(
             "use another node, or wait until a backup ends",
         )
     })?;
-    let request =
-        ShardRequest { cluster: state.cluster(), keyspace, shard, format, is_eventual, users, known, fork };
+    let request = ShardRequest { cluster: state.cluster(), keyspace, shard, is_eventual, users, known, fork };
     let stream = backup_service::export_shard(&node, request, deadline, place).await?;
     let body = Body::from_stream(ReceiverStream::new(stream));
     Ok((

@@ -23,8 +23,8 @@ Examples:
   quorate keyspace reshard orders --cancel
 
 The nodes copy the keyspace in passes while it serves. It then pauses for the last pass, usually for less than a second.
-Below cluster version 12, and if the passes fail three times, it pauses while the command copies it through a file in
-TMPDIR. A failure or Ctrl-C cancels the reshard. If the command is killed, the nodes cancel the reshard after a minute.
+If the passes fail three times, it pauses while the command copies it through a file in TMPDIR.
+A failure or Ctrl-C cancels the reshard. If the command is killed, the nodes cancel the reshard after a minute.
 In a cluster with standby nodes, the pause lasts until these nodes have the new shards too. The command refuses
 while too few of them run, and cancels the reshard if too few have run for 10 s."
 )]

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backup::{FORMAT, Omission, Section, state_records::PendingWrites};
+use backup::{Omission, Section, state_records::PendingWrites};
 use cli_support::{
     client::{Call, only},
     failure::{Exit, Failure},
-    streams::{group_names, stream_names},
 };
 use quorate::{
     Client, Read,
@@ -17,7 +16,7 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use types::contract::{OnPartition, RESERVED_NAME, Replication, Values};
+use types::contract::{OnPartition, RESERVED_NAME, Replication};
 
 use super::{
     ExistingKeyspace, PATIENCE, PROBE_TIMEOUT,
@@ -35,12 +34,8 @@ const CUTS_MAX: u32 = 8;
 
 /// The selected data of a running cluster.
 pub struct ClusterSource {
-    /// The format that all responding nodes can send.
-    pub format: u32,
     /// The data that the backup will lack.
     pub omissions: Vec<Omission>,
-    /// Names of the streams that the backup will lack, by keyspace.
-    pub streams_omitted: BTreeMap<String, Vec<String>>,
     /// The stopped shards that the backup leaves out; `None` if it needs all shards.
     pub stopped: Option<ShardSets>,
     /// Whether a copy has failed because of a reshard, so that only a new source can succeed.
@@ -65,8 +60,6 @@ struct Survey {
     endpoints: Vec<Endpoint>,
     /// Number of the endpoints that responded.
     responding: usize,
-    /// Whether a node runs a release that sends only format 1.
-    has_old_node: bool,
 }
 
 impl ClusterSource {
@@ -97,12 +90,9 @@ impl ClusterSource {
         })?;
         let keyspaces = selected(known, only)?;
         let survey = Survey::of(&client).await;
-        let format = if survey.has_old_node && !is_eventual { 1 } else { FORMAT };
         let mut source = ClusterSource {
-            format,
             omissions: Vec::new(),
-            streams_omitted: BTreeMap::new(),
-            copier: ShardCopier::new(client.clone(), survey.endpoints.clone(), format, is_eventual),
+            copier: ShardCopier::new(client.clone(), survey.endpoints.clone(), is_eventual),
             stopped: is_partial.then(ShardSets::new),
             is_outdated: false,
             is_eventual,
@@ -118,12 +108,8 @@ impl ClusterSource {
             stopped.extend(unled.map(|it| (it.name.clone(), (0..it.contract.shards).collect())));
         }
         source.find_stopped(&survey).await?;
-        if format == 1 {
-            source.list_beyond_format_1().await?;
-        } else {
-            source.read_pending(&survey).await;
-        }
-        let wants_all = format > 1 && only.is_none() && !lacks_meta;
+        source.read_pending(&survey).await;
+        let wants_all = only.is_none() && !lacks_meta;
         let cluster_state = if wants_all { source.copier.cluster_state().await? } else { None };
         if wants_all && cluster_state.is_none() {
             // Without the action `backup`, the list has only the keyspaces that the caller may see.
@@ -352,32 +338,6 @@ impl ClusterSource {
         }
     }
 
-    /// Lists the data of the keyspaces that format 1 cannot hold.
-    async fn list_beyond_format_1(&mut self) -> Result<(), Failure> {
-        for ExistingKeyspace { name, contract } in &self.keyspaces {
-            let streams = stream_names(&self.client, name).await?;
-            self.omissions.extend(caveats::named(name, "stream", &streams));
-            self.omissions.extend(caveats::named(
-                name,
-                "consumer_group",
-                &group_names(&self.client, name).await?,
-            ));
-            if !streams.is_empty() {
-                self.streams_omitted.insert(name.clone(), streams);
-            }
-            let degrades = contract.on_partition == OnPartition::Degrade;
-            let kinds = [
-                ("pending_write", degrades),
-                ("difference", degrades),
-                ("reservation", degrades && contract.values == Values::Counter),
-                ("superseded_write", contract.replication == Replication::Leaderless),
-            ];
-            let possible = kinds.into_iter().filter(|(_, is_possible)| *is_possible);
-            self.omissions.extend(possible.map(|(kind, _)| caveats::uncounted(name, kind)));
-        }
-        Ok(())
-    }
-
     /// Lists the users that a backup without the cluster's state lacks. Only a caller with `backup` gets those of the
     /// etcd API.
     async fn list_users(&mut self) {
@@ -415,13 +375,7 @@ impl Survey {
             let client = client.clone();
             probes.spawn(async move {
                 let answer = client.transport().open(&endpoint, "/v1/backup/last", &[], PROBE_TIMEOUT).await;
-                // Releases that send only format 1 lack this path.
-                let (is_silent, is_old) = match answer {
-                    Ok(_) => (false, false),
-                    Err(AttemptError::Problem(problem)) => (false, problem.code == "INVALID_ARGUMENT"),
-                    Err(_) => (true, false),
-                };
-                (is_silent, place, is_old, endpoint)
+                (!matches!(answer, Ok(_) | Err(AttemptError::Problem(_))), place, endpoint)
             });
         }
         let mut probed = probes.join_all().await;
@@ -430,7 +384,6 @@ impl Survey {
             members,
             data_nodes,
             responding: probed.iter().filter(|(is_silent, ..)| !is_silent).count(),
-            has_old_node: probed.iter().any(|(_, _, is_old, _)| *is_old),
             endpoints: probed.into_iter().map(|(.., endpoint)| endpoint).collect(),
         }
     }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use backup::{FORMAT, Omission};
+use backup::Omission;
 use cli_support::failure::Failure;
 use keyspace::holders_in;
 use quorate::{
@@ -118,7 +118,7 @@ async fn without_copy(
     endpoints: &[Endpoint],
     mut shards: BTreeSet<u32>,
 ) -> BTreeSet<u32> {
-    let options = BackupOptions { format: FORMAT, is_eventual: true, ..BackupOptions::default() };
+    let options = BackupOptions { is_eventual: true, ..BackupOptions::default() };
     for endpoint in endpoints {
         for shard in shards.clone() {
             match keyspace.back_up(endpoint, shard, &options).await {

@@ -50,7 +50,6 @@ pub struct ShardCopier {
     client: Client,
     /// The nodes, in the order in which they are asked.
     endpoints: Vec<Endpoint>,
-    format: u32,
     is_eventual: bool,
 }
 
@@ -189,9 +188,9 @@ impl Attempts {
 }
 
 impl ShardCopier {
-    /// Copies sections of this format from these nodes. With `is_eventual`, each node sends its own copy.
-    pub fn new(client: Client, endpoints: Vec<Endpoint>, format: u32, is_eventual: bool) -> ShardCopier {
-        ShardCopier { client, endpoints, format, is_eventual }
+    /// Copies sections from these nodes. With `is_eventual`, each node sends its own copy.
+    pub fn new(client: Client, endpoints: Vec<Endpoint>, is_eventual: bool) -> ShardCopier {
+        ShardCopier { client, endpoints, is_eventual }
     }
 
     /// Reads the sections of the whole cluster; `None` if the caller lacks the permission.
@@ -444,10 +443,10 @@ impl ShardCopier {
         mut paxos: Option<&mut PaxosKeys<'_>>,
         output: &mut Output<'_>,
     ) -> Result<Option<u64>, ShardError> {
-        let known = if self.format > 1 { output.known_segments() } else { &[] };
+        let known = output.known_segments();
         let known_segments =
             Bytes::copy_from_slice(known[..known.len().min(KNOWN_SEGMENTS_MAX)].as_flattened());
-        let options = BackupOptions { format: self.format, is_eventual: self.is_eventual, known_segments };
+        let options = BackupOptions { is_eventual: self.is_eventual, known_segments };
         let keyspace = self.client.keyspace(request.keyspace);
         let mut stream = SectionStream::of(match cut {
             Some(cut) => keyspace.back_up_cut(endpoint, cut, request.shard, &options).await?,

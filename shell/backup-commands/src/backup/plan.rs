@@ -1,12 +1,12 @@
 //! Sends a restore's list of contents to a node, which accepts or refuses it.
 //!
-//! A node up to release 0.4.0 takes no list. The command then reads the cluster's facts, and applies the same rules.
+//! If the list is too long to send, the command reads the cluster's facts, and applies the same rules.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use backups::plan::{ClusterFacts, StreamNames, missing_grant};
 use cli_support::{
-    client::{Call, for_long_requests, only},
+    client::{Call, for_long_requests},
     failure::{Exit, Failure},
     streams::{group_names, stream_names},
     upgrade,
@@ -17,15 +17,10 @@ use quorate::{
         backup::{CONTENTS_BYTES_MAX, RestoreContents, RestorePlan},
         nodes::{Membership, Node},
     },
-    wire::AttemptError,
 };
-use tokio::time::{sleep, timeout};
-use types::{ClusterVersion, ErrorCode, Feature, Problem, phrases::NO_RESTORE_CHECK};
+use types::{ErrorCode, Problem};
 
-use super::{PROBE_TIMEOUT, keyspaces, restrictions::Restrictions, target::Target};
-
-/// Time for the nodes to learn of a cluster version that was just raised.
-const LAG_PAUSE: Duration = Duration::from_secs(1);
+use super::{keyspaces, restrictions::Restrictions, target::Target};
 
 /// The plan of an accepted restore.
 ///
@@ -37,36 +32,10 @@ pub async fn request(
     restrictions: &Restrictions,
 ) -> Result<RestorePlan, Failure> {
     let client = target.client();
-    let plan = request_from(client, target, contents, restrictions).await;
-    if plan.as_ref().is_err_and(|failure| failure.code.as_deref() == Some("UNSUPPORTED_VERSION")) {
-        // A node that lags reports an old version. The version is never lowered, so any node's consent counts.
-        sleep(LAG_PAUSE).await;
-        for endpoint in client.endpoints() {
-            let node = only(client, endpoint);
-            if let Ok(Ok(plan)) =
-                timeout(PROBE_TIMEOUT, request_from(&node, target, contents, restrictions)).await
-            {
-                return Ok(plan);
-            }
-        }
-    }
-    plan
-}
-
-async fn request_from(
-    client: &Client,
-    target: &Target,
-    contents: &RestoreContents,
-    restrictions: &Restrictions,
-) -> Result<RestorePlan, Failure> {
     if serde_json::to_vec(contents).is_ok_and(|list| list.len() <= CONTENTS_BYTES_MAX) {
-        match for_long_requests(client).check_restore(target.id(), target.replaces(), contents).send().await {
-            Ok(plan) => return Ok(plan.into_result()),
-            Err(error) => match &error.error {
-                AttemptError::Problem(problem) if problem.detail == NO_RESTORE_CHECK => {}
-                _ => return Err(error.into()),
-            },
-        }
+        let plan =
+            for_long_requests(client).check_restore(target.id(), target.replaces(), contents).send().await?;
+        return Ok(plan.into_result());
     }
     Box::pin(facts_of(client, contents, restrictions))
         .await?
@@ -94,11 +63,10 @@ async fn facts_of(
             names.insert(name.clone(), StreamNames { streams, groups, ..StreamNames::default() });
         }
     }
-    let version = cluster_version(client).await?;
     Ok(ClusterFacts {
-        version,
+        version: cluster_version(client).await?,
         voters,
-        hosts: if version.has(Feature::Placement) { hosts(client).await? } else { voters },
+        hosts: hosts(client).await?,
         may_operate: restrictions.allows("operate", None),
         protections: restrictions.protections.clone(),
         contracts,

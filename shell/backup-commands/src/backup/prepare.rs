@@ -77,16 +77,6 @@ pub async fn prepare(
     changes: &mut Changes,
     json: bool,
 ) -> Result<(Vec<String>, Interruption), Failure> {
-    // Older nodes would turn the guests of leases into leases that nobody renews.
-    if let Some(crossed) = wanted.iter().find(|it| it.content.shards.iter().any(|shard| shard.is_crossed))
-        && NodeSurvey::of(target.client(), crossed.name).await?.is_none()
-    {
-        let message = format!(
-            "nothing was changed: keyspace {} has had transactions across shards, which need cluster version 10",
-            crossed.name
-        );
-        return Err(Failure::error(message).next("upgrade all nodes, and see `quorate upgrade status`"));
-    }
     let keyspaces = wanted.iter().map(KeyspaceRestore::listed).collect();
     let contents = RestoreContents { keyspaces, section_kinds: cluster_kinds };
     let accepted = Box::pin(plan::request(target, &contents, restrictions)).await?;
@@ -209,7 +199,7 @@ impl<'a> KeyspacePlan<'a> {
             return Ok(false);
         }
         let survey = NodeSurvey::of(target.client(), name).await?;
-        if survey.is_some_and(|survey| survey.running.is_none() && !survey.outages.is_empty()) {
+        if survey.running.is_none() && !survey.outages.is_empty() {
             changes.announce(&format!("keyspace {name} cannot pause: {}", refusal.message));
             return Ok(false);
         }

@@ -104,11 +104,10 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     }
     let connect = || args.connection.client_within(args.connection.timeout().max(PATIENCE));
     let survey = match wanted.filter(|_| !args.dry_run) {
-        Some(wanted) => NodeSurvey::of(&connect()?, wanted.name).await?,
+        Some(wanted) => Some(NodeSurvey::of(&connect()?, wanted.name).await?),
         None => None,
     };
-    let moves_all = args.dry_run || survey.is_some();
-    let resharding = planner.map_or(Ok(None), |planner| planner.finish(&mut verified, moves_all))?;
+    let resharding = planner.map_or(Ok(None), |planner| planner.finish(&mut verified))?;
     let resharding = resharding.as_ref();
     let chosen = choose(&verified, &args, resharding)?;
     if args.dry_run {
@@ -146,9 +145,8 @@ async fn restore(args: Restore, json: bool, changes: &mut Changes) -> Result<(),
     let cluster_kinds = verified.cluster_kinds.iter().copied().filter(|_| only.is_none()).collect();
     let sends_users = has_cluster_state && only.is_none() && !args.keep_users;
     restrictions.check_root(&cluster_kinds, args.keep_users)?;
-    if args.replace
-        && let Some(survey) = NodeSurvey::of(target.client(), chosen[0].name).await?
-    {
+    if args.replace {
+        let survey = NodeSurvey::of(target.client(), chosen[0].name).await?;
         survey.check_replacement(&chosen, restrictions.is_audited)?;
     }
     if chosen.iter().any(|it| restrictions.exposes(it.content, verified.contents.cluster)) {

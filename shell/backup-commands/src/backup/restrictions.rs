@@ -36,11 +36,7 @@ pub enum RestoredAccess {
 
 impl Restrictions {
     pub async fn of(client: &Client) -> Result<Restrictions, Failure> {
-        let caller = match client.whoami().send().await.map_err(Failure::from) {
-            // Release 0.2.0 has neither users nor protections.
-            Err(failure) if failure.is_unsupported() => return Ok(Restrictions::default()),
-            caller => caller?.into_result(),
-        };
+        let caller = client.whoami().send().await?.into_result();
         if caller.revision == 0 {
             return Ok(Restrictions::default());
         }

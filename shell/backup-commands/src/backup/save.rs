@@ -1,6 +1,6 @@
 //! Takes a backup: copies a source to a destination, and reports the result.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::time::Instant;
 
 use backup::{Contents, FORMAT, Kind, PARTIAL_FORMAT, Section, Start};
 use cli_support::{
@@ -43,7 +43,6 @@ struct BackupJob<'a> {
     source: Source,
     destination: Destination,
     recipients: Recipients,
-    format: u32,
     start: Start,
     /// The only keyspace of the backup.
     only: Option<&'a str>,
@@ -70,12 +69,9 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
         }
     };
     let (caveats, missing) = (Caveats::of(&contents, None), job.missing_shards());
-    let (report, streams_omitted) = match &job.source {
-        Source::Cluster(source) if caveats.is_complete() => {
-            (Some(source.report(caveats.has_cuts()).await), BTreeMap::new())
-        }
-        Source::Cluster(source) => (None, source.streams_omitted.clone()),
-        Source::Stopped(_) => (None, BTreeMap::new()),
+    let report = match &job.source {
+        Source::Cluster(source) if caveats.is_complete() => Some(source.report(caveats.has_cuts()).await),
+        _ => None,
     };
     let (seconds, name) = (started.elapsed().as_secs_f64(), job.destination.name());
     let (keyspaces, keys) = (contents.keyspaces.len(), contents.keys());
@@ -95,7 +91,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
             "event": "backed_up", "file": name, "format": job.file_format(), "keyspaces": keyspaces, "keys": keys,
             "bytes": contents.bytes(), "streams": streams, "stream_bytes": stream_bytes, "groups": groups,
             "file_bytes": written.bytes, "seconds": seconds, "is_encrypted": is_encrypted,
-            "is_reported": is_reported, "repository": repository, "streams_omitted": streams_omitted,
+            "is_reported": is_reported, "repository": repository, "streams_omitted": {},
             "missing_shards": missing,
         }));
         if is_stdout {
@@ -124,12 +120,6 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
             );
         }
     }
-    if job.format < FORMAT {
-        note(
-            "a node runs an earlier release, so the backup has format 1",
-            Some("upgrade all nodes for a complete backup"),
-        );
-    }
     if let Some(Err(failure)) = report {
         note(&format!("the backup is complete, but the cluster's metric does not show it: {failure}"), None);
     }
@@ -151,15 +141,15 @@ impl<'a> BackupJob<'a> {
         let destination = Destination::of(args)?;
         let wall_ms = crate::wall_ms();
         let only = args.connection.named_keyspace();
-        let (format, omissions, source) = if let Some(path) = &args.data_dir {
+        let (omissions, source) = if let Some(path) = &args.data_dir {
             let source = StoppedSource::open(path, only)?;
-            (FORMAT, source.omissions(), Source::Stopped(Box::new(source)))
+            (source.omissions(), Source::Stopped(Box::new(source)))
         } else {
             let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
             let source =
                 ClusterSource::open(client, only, args.read == Some(BackupRead::Eventual), args.partial)
                     .await?;
-            (source.format, source.omissions.clone(), Source::Cluster(Box::new(source)))
+            (source.omissions.clone(), Source::Cluster(Box::new(source)))
         };
         let id = std::iter::repeat_with(|| fastrand::u8(..)).take(16).collect();
         let release = env!("CARGO_PKG_VERSION").to_owned();
@@ -168,7 +158,6 @@ impl<'a> BackupJob<'a> {
             source,
             destination,
             recipients,
-            format,
             start,
             only,
             trusts_repository: args.trust_repository,
@@ -183,7 +172,7 @@ impl<'a> BackupJob<'a> {
     }
 
     fn file_format(&self) -> u32 {
-        if self.missing_shards().is_empty() { self.format } else { PARTIAL_FORMAT }
+        if self.missing_shards().is_empty() { FORMAT } else { PARTIAL_FORMAT }
     }
 
     /// Writes the backup. After a failure, its data is removed from the destination.

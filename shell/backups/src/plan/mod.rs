@@ -1,9 +1,9 @@
 //! The rules that accept or refuse a restore, by its list of contents.
 //!
-//! Guarantee: contracts, versions, permissions, protections and existing data are checked for all keyspaces before any
+//! Guarantee: contracts, kinds of sections, permissions, protections and existing data are checked for all keyspaces before any
 //! data is deleted. No plan deletes a stream or consumer group that the backup lacks.
 //!
-//! The rules do no I/O. A node gathers their facts itself, and the command line does so for a node up to release 0.4.0.
+//! The rules do no I/O. A node gathers their facts itself, and the command line does so if the list is too long to send.
 
 pub(crate) mod placement;
 
@@ -17,10 +17,9 @@ use quorate_api::{
 use serde_json::json;
 use stream::{RuleSet, limits::NAME_BYTES_MAX};
 use types::{
-    Contract, ErrorCode, Feature, Problem, SYSTEM_KEYSPACE,
+    Contract, ErrorCode, Problem, SYSTEM_KEYSPACE,
     contract::check_name,
     limits::{GROUPS_MAX, KEYSPACES_MAX},
-    versions,
 };
 
 pub use node::catalog::reshard::check_movable;
@@ -69,7 +68,7 @@ impl ClusterFacts {
         let contracts = contracts.collect::<Result<Vec<_>, _>>().map_err(unchanged)?;
         let wanted: Vec<_> = contents.keyspaces.iter().zip(contracts).collect();
         contents.keyspaces.iter().try_for_each(|saved| self.check_stream_limits(saved)).map_err(unchanged)?;
-        self.check_version(&wanted, &contents.section_kinds).map_err(unchanged)?;
+        check_kinds(contents).map_err(unchanged)?;
         self.check_totals(&wanted).map_err(unchanged)?;
         let keyspaces = wanted.iter().map(|(saved, contract)| self.prepare(saved, *contract, replaces));
         Ok(RestorePlan {
@@ -126,26 +125,6 @@ impl ClusterFacts {
         contract.admit(nodes).map_err(|problem| Problem {
             message: format!("this cluster cannot keep the contract of keyspace {name}: {}", problem.message),
             next_step: "restore the keyspace into a cluster like that of its backup".to_owned(),
-            ..problem
-        })
-    }
-
-    /// Fails if the cluster's version does not allow a contract or a section of the backup.
-    fn check_version(
-        &self,
-        wanted: &[(&SavedKeyspace, Contract)],
-        cluster_kinds: &BTreeSet<u32>,
-    ) -> Result<(), Problem> {
-        let mut highest = (version_of(cluster_kinds)?, "the restore of users".to_owned());
-        for (SavedKeyspace { name, streams, section_kinds, .. }, contract) in wanted {
-            let mut needed = version_of(section_kinds)?;
-            if contract.shards > 1 && !streams.is_empty() {
-                needed = needed.max(Feature::SpreadStreams.since());
-            }
-            highest = highest.max((needed, format!("keyspace {name}")));
-        }
-        versions::require(&highest.1, highest.0, self.version).map_err(|problem| Problem {
-            next_step: "finalize the upgrade with `quorate upgrade finalize`, then restore again".to_owned(),
             ..problem
         })
     }
@@ -304,13 +283,14 @@ fn check_whole(
     ))
 }
 
-/// The cluster version that sections of these kinds need.
-fn version_of(kinds: &BTreeSet<u32>) -> Result<u32, Problem> {
-    kinds.iter().try_fold(versions::FIRST, |version, number| {
-        let kind = Kind::ALL.iter().find(|kind| **kind as u32 == *number);
-        let unknown = || of_later_release(format!("this release knows no sections of kind {number}"));
-        Ok(version.max(kind.ok_or_else(unknown)?.cluster_version()))
-    })
+/// Fails if the backup has sections of a later release.
+fn check_kinds(contents: &RestoreContents) -> Result<(), Problem> {
+    let mut kinds =
+        contents.keyspaces.iter().flat_map(|saved| &saved.section_kinds).chain(&contents.section_kinds);
+    match kinds.find(|number| Kind::ALL.iter().all(|kind| *kind as u32 != **number)) {
+        Some(number) => Err(of_later_release(format!("this release knows no sections of kind {number}"))),
+        None => Ok(()),
+    }
 }
 
 /// Parses a keyspace's contract in a backup. A node cannot keep a setting that it does not know.

@@ -5,7 +5,7 @@ use keyspace::{Restore, program, restore};
 use node::KeyspaceInfo;
 use types::{Problem, contract::Replication};
 
-use super::{leaderless, paxos, redis};
+use super::{leaderless, paxos};
 use crate::{
     export::{Emit, ExportError, Records, ShardExport},
     restore::{Target, all, inconsistent, invalid},
@@ -34,7 +34,6 @@ pub(crate) async fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<S
                 result == Ok(true)
             })?;
             result?;
-            redis::visit_leased(export, &mut |row, _| push(row))?;
         }
         Replication::Leaderless => {
             view.values(None, &mut |key, value| {

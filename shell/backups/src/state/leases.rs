@@ -8,7 +8,6 @@ use keyspace::{
 };
 use types::{ClusterVersion, Feature, LeaseId, Problem, limits::LEASE_TTL_MS_MIN};
 
-use super::redis;
 use crate::{
     export::{Authority, Emit, ExportError, Records, ShardExport},
     majority::{AT_ONCE, waits_for_other_shards},
@@ -32,7 +31,6 @@ pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), Exp
         result == Ok(true)
     })?;
     result?;
-    redis::visit_leased(export, &mut |_, lease| records.push(&lease))?;
     records.finish()
 }
 
@@ -41,9 +39,6 @@ pub(crate) fn export(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), Exp
 pub(crate) async fn export_times(export: &ShardExport<'_>, emit: Emit<'_>) -> Result<(), ExportError> {
     let mut records = Records::new(Kind::Times, emit);
     let (rows, group) = (&export.view.rows, export.view.group);
-    redis::visit_leased(export, &mut |_, lease| {
-        records.push(&LeaseTime { id: lease.id, remaining_ms: lease.ttl_ms })
-    })?;
     let (stamp, mut after) = (clock::stamp(rows, group)?, None);
     let commits = CommitState::load(rows, group)?;
     loop {

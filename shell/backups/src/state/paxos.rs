@@ -6,7 +6,7 @@ use backup::{IdempotencyRecord, Kind, Row, Section, ShardEnd};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspace::{Command, Expect, IdempotencyKey, Restore};
 use node::{KeyspaceInfo, Op, Options};
-use types::{ClusterVersion, ErrorCode, Feature, Problem, Reason, limits::AUTOMATIC_KEY_TTL_MS};
+use types::{ErrorCode, Problem, Reason, limits::AUTOMATIC_KEY_TTL_MS};
 
 use super::keys::row_of;
 use crate::{
@@ -51,10 +51,6 @@ pub(crate) async fn restore(target: &Target<'_>, rows: Vec<Row>) -> Result<(), P
 
 /// Exports the idempotency keys that this node has accepted, also those of deleted keys.
 pub(crate) fn export_idempotency(view: &node::backup::ShardView, emit: Emit<'_>) -> Result<(), ExportError> {
-    // An earlier release refuses these records in a restore.
-    if !view.cluster_version()?.has(Feature::RestoredHoldings) {
-        return Ok(());
-    }
     let (mut records, mut result) = (Records::new(Kind::Once, emit), Ok(true));
     view.held_keys(&[], &mut |held| {
         result = view.register(held).map(|register| {
@@ -85,16 +81,8 @@ pub(crate) async fn restore_idempotency(
 ) -> Result<u64, Problem> {
     let records: Vec<IdempotencyRecord> = all(section)?;
     let count = records.len() as u64;
-    // An older command line drops the names of the registers when it changes the shards.
-    if !target.node.cluster_version().has(Feature::RestoredHoldings)
-        || records.iter().any(|record| record.register.is_empty())
-    {
-        skipped.push(format!(
-            "{count} idempotency keys, so their retries run again; they need cluster version {}, and a command line of \
-             this release",
-            Feature::RestoredHoldings.since()
-        ));
-        return Ok(0);
+    if records.iter().any(|record| record.register.is_empty()) {
+        return Err(inconsistent("an idempotency key of a Paxos keyspace names no key".to_owned()));
     }
     let (without_room, time) = (&AtomicU64::new(0), target.restore_time().await?);
     let use_up = |record: IdempotencyRecord| async move {

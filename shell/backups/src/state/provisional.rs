@@ -16,7 +16,7 @@ use node::{
     degrade::{stored_disk, stored_writes},
 };
 use types::{
-    ClusterVersion, Contract, Feature, NodeId, Problem,
+    Contract, NodeId, Problem,
     contract::{OnPartition, Reconcile},
 };
 
@@ -97,8 +97,7 @@ pub(crate) async fn restore(
         Kind::ProvisionalStart => {
             let ProvisionalStart { forgotten_index } = section.record().map_err(damaged)?;
             let start = RestoreStep::Start { forgotten_index, is_afresh: target.replace };
-            let skips = target.node.cluster_version().has(Feature::RestoredHoldings);
-            (1, [start].into_iter().chain(skips.then_some(RestoreStep::SkipNumbers)).collect())
+            (1, vec![start, RestoreStep::SkipNumbers])
         }
         Kind::Writers => {
             let pair = |Writer { writer, reconciled }| (writer, reconciled);

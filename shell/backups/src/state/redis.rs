@@ -1,13 +1,10 @@
 //! The keys that have pages or a deadline. A collection with a journal is saved as its whole value, without pages.
 //! Only a hash with expiring fields needs both.
-//!
-//! Format 1 knows neither. It gets each deadline as a lease that ends with its key, as release 0.2.0 stores an expiry.
-//! A shard with pages has no backup in that format.
 
 use std::collections::BTreeSet;
 
 use backup::{
-    Kind, Lease, Row, Section, ShardEnd,
+    Kind, Row, Section, ShardEnd,
     redis_records::{ExpiringFields, Page, RedisKey},
 };
 use keyspace::{
@@ -17,20 +14,13 @@ use keyspace::{
 };
 use node::{KeyspaceInfo, backup::ShardView};
 use storage::{ReadRows, StoreError};
-use types::{
-    LeaseId, Problem,
-    limits::{LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OLD_LEASES_MAX},
-};
+use types::Problem;
 
 use super::keys::{check_revisions, check_row, row_of};
 use crate::{
-    export::{Emit, ExportError, Records, ShardExport},
-    first_format::beyond_first_format,
+    export::{Emit, ExportError, Records},
     restore::{Target, all, misplaced},
 };
-
-/// The lowest ID that release 0.2.0 gives to the lease of an expiry.
-const EXPIRY_LEASES_FROM: u64 = types::lease::EXPIRY_PREFIX << types::lease::EXPIRY_BITS;
 
 /// Largest difference between a key's requested expiry and its real end at which a backup has the former, as `EXPIRETIME`.
 const AGREES_WITHIN_MS: u64 = 1_000;
@@ -120,56 +110,6 @@ pub(crate) async fn restore(
         }
         _ => Err(misplaced()),
     }
-}
-
-/// Rejects a backup in format 1 that could not be restored completely.
-pub(crate) fn check_first_format(view: &ShardView) -> Result<(), ExportError> {
-    let totals = program::totals(&view.rows, view.group)?;
-    let mut is_whole = Ok(true);
-    program::visit_records(&view.rows, view.group, &[], &mut |_, record| {
-        is_whole =
-            record.collection.map_or(Ok(true), |number| program::has_journal(&view.rows, view.group, number));
-        is_whole == Ok(true)
-    })?;
-    if !is_whole? {
-        return Err(beyond_first_format("Redis lists, streams or paged collections"));
-    }
-    if totals.expiring_hashes > 0 {
-        return Err(beyond_first_format("Redis hashes with expiring fields"));
-    }
-    if totals.deadlines + lease::count(&view.rows, view.group)? > OLD_LEASES_MAX {
-        return Err(beyond_first_format(&format!("more than {OLD_LEASES_MAX} expiries and leases")));
-    }
-    Ok(())
-}
-
-/// Visits the keys with deadlines for format 1, each with its lease, until `visit` returns false. The lease's time to
-/// live is the key's remaining time. Every call gives a key the same lease. Later formats have no such keys.
-pub(crate) fn visit_leased(
-    &ShardExport { view, shard, format, .. }: &ShardExport<'_>,
-    visit: &mut dyn FnMut(Row, Lease) -> bool,
-) -> Result<(), ExportError> {
-    if format > 1 {
-        return Ok(());
-    }
-    let (shards, clock_ms) = (u64::from(view.contract.shards), view.clock_ms()?);
-    let mut id = EXPIRY_LEASES_FROM.next_multiple_of(shards) + u64::from(shard);
-    visit_keys(view, &mut |row, record| {
-        let Some(deadline) =
-            record.deadline.filter(|_| row.lease == 0 && row.key.len() <= LEASED_KEY_BYTES_MAX)
-        else {
-            return Err(beyond_first_format("an expiry of a key that cannot be bound to a further lease"));
-        };
-        id += shards;
-        while lease::record(&view.rows, view.group, LeaseId(id))?.is_some() {
-            id += shards;
-        }
-        let ttl_ms = deadline.clock_ms.saturating_sub(clock_ms).clamp(LEASE_TTL_MS_MIN, i64::MAX as u64);
-        Ok(visit(
-            Row { lease: id, ..row },
-            Lease { id, ttl_ms, until_ms: Some(deadline.wall_ms), guests: 0, owner: None },
-        ))
-    })
 }
 
 fn visit_keys(

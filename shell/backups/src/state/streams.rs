@@ -50,7 +50,6 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
     let (mut runs, mut unordered) = (Vec::new(), Vec::new());
     // Only a reshard has all records. After a restore, new records get offsets that clients may hold for other records.
     let is_reshard = steps.iter().any(|step| matches!(step, RestoreStep::KeptStream(_)))
-        && target.has_reshards()
         && transactions::is_reshard(target).await?;
     for step in steps {
         let keeps_id = matches!(step, RestoreStep::KeptStream(_)) && is_reshard;
@@ -71,10 +70,6 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
                     }
                     restore_stream(target, &stream, false).await?;
                 }
-            }
-            RestoreStep::Partitions(mut records) if !target.has_gaps() => {
-                records.iter_mut().for_each(|record| record.gaps.clear());
-                apply(target, RestoreStep::Partitions(records)).await??;
             }
             RestoreStep::Delayed(records)
                 if target.node.cluster_version().has(Feature::AllDelayedRecords) =>
@@ -141,10 +136,7 @@ pub(crate) async fn finish(target: &Target<'_>, shards: u32) -> Result<Vec<Strin
 
 /// Whether a restore of streams runs in the shard.
 async fn is_restoring(target: &Target<'_>) -> Result<bool, Problem> {
-    match apply(target, RestoreStep::Producers(Vec::new())).await {
-        Err(problem) if problem.code == ErrorCode::UnsupportedVersion => Ok(false),
-        result => Ok(result?.is_ok()),
-    }
+    Ok(apply(target, RestoreStep::Producers(Vec::new())).await?.is_ok())
 }
 
 /// The ID that shard 0 has given to the stream with this ID in the backup.
@@ -165,10 +157,6 @@ async fn finish_shard(target: &Target<'_>, step: &RestoreStep) -> Result<(), Pro
             }
             Ok(Ok(_) | Err(Refusal::NoRestore)) => return Ok(()),
             Ok(Err(refusal)) => return Err(refusal.into()),
-            // Such a cluster has refused all sections of streams too.
-            Err(problem) if problem.retry_safe() && problem.code == ErrorCode::UnsupportedVersion => {
-                return Ok(());
-            }
             Err(problem) => return Err(problem),
         }
     }
@@ -229,9 +217,7 @@ pub async fn stream_names(target: &Target<'_>, contract: &Contract) -> Result<St
         return Ok(StreamNames::default());
     }
     let streams = match streams_of(target, 0).await {
-        Err(problem)
-            if matches!(problem.code, ErrorCode::InvalidArgument | ErrorCode::UnsupportedVersion) =>
-        {
+        Err(problem) if problem.code == ErrorCode::InvalidArgument => {
             return Ok(StreamNames::default());
         }
         streams => streams?,

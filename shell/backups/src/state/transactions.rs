@@ -4,7 +4,7 @@ use backup::stream_records::{ProducerEpoch, ProducerRecord};
 use keyspace::Command;
 use node::{CatalogAnswer, CatalogOp, catalog::ReshardOp};
 use stream::{Answer, Change, Query, TransactionInfo, TransactionState, Transactional};
-use types::{ClusterVersion, Feature, Problem, shard::split_successor};
+use types::{Problem, shard::split_successor};
 
 use super::streams::query;
 use crate::{calls::unexpected, restore::Target};
@@ -51,7 +51,7 @@ fn forget(record: &mut ProducerRecord) {
 
 /// Aborts the transactions that are open in the keyspace, since a restored stream may replace some of their records.
 pub(super) async fn abort_open(first_shard: &Target<'_>) -> Result<(), Problem> {
-    let (mut after, mut has_more) = (None, first_shard.node.cluster_version().has(Feature::StreamInspection));
+    let (mut after, mut has_more) = (None, true);
     while has_more && !types::has_bug!(types::Planted::RestoreKeepsTransaction.is_planted()) {
         let Answer::Transactions { transactions, more } =
             query(first_shard, 0, Query::Transactions { after }).await?

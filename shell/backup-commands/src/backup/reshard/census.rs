@@ -90,15 +90,11 @@ impl<'a> Planner<'a> {
     }
 
     /// Makes the plan, and adapts the keyspace's details to it. `None` if the backup has no such keyspace, or has it
-    /// with the requested contract. `moves_all` is false for a cluster below version 10.
+    /// with the requested contract.
     ///
     /// # Errors
     /// If data cannot move, and `--drop` does not name it.
-    pub fn finish(
-        self,
-        verified: &mut VerifiedBackup,
-        moves_all: bool,
-    ) -> Result<Option<Resharding>, Failure> {
+    pub fn finish(self, verified: &mut VerifiedBackup) -> Result<Option<Resharding>, Failure> {
         let WantedShards { saved_name, name, drop, .. } = self.wanted;
         let saved = verified.contents.keyspaces.iter().find(|saved| saved.name == saved_name);
         let (Some(saved), Some(details), Some(mut census)) =
@@ -125,11 +121,8 @@ impl<'a> Planner<'a> {
         if contract.shards == 1 && saved.contract.shards == 1 {
             return Ok(Some(Resharding { content, changes, moves: None }));
         }
-        let dropped = unmovable::check(saved, details, &census, drop, moves_all)?;
+        let dropped = unmovable::check(saved, details, &census, drop)?;
         changes.extend(dropped.iter().map(|data| format!("keyspace {name} is restored without {data}")));
-        if !moves_all {
-            census.keep_streams_together();
-        }
         if drop.contains(&Unmovable::Streams) {
             details.streams.clear();
             details.groups.clear();

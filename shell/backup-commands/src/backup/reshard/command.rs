@@ -39,10 +39,7 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
     if args.cancel {
         return cancel(&client, name, json).await;
     }
-    let survey = NodeSurvey::of(&client, name).await?.ok_or_else(|| {
-        Failure::error("a reshard needs cluster version 10")
-            .next("upgrade all nodes, and see `quorate upgrade status`")
-    })?;
+    let survey = NodeSurvey::of(&client, name).await?;
     let client = over(&client, &survey.endpoints);
     let old = selected(keyspaces(&client, false).await?.0, Some(name))?[0].contract;
     let wanted = WantedShards {

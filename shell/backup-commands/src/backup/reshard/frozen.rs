@@ -7,7 +7,7 @@ use std::{
     io::{Seek, SeekFrom, Write},
 };
 
-use backup::{FORMAT, Kind, Shard};
+use backup::{Kind, Shard};
 use cli_support::{failure::Failure, progress::Progress};
 use quorate::{BackupOptions, Keyspace, api::reshard::FrozenShard, wire::Endpoint};
 
@@ -50,7 +50,7 @@ async fn save_shard(
     file: &mut File,
     progress: &Progress,
 ) -> Result<(), ShardError> {
-    let options = BackupOptions { format: FORMAT, is_eventual: true, known_segments: Default::default() };
+    let options = BackupOptions { is_eventual: true, known_segments: Default::default() };
     let mut stream = SectionStream::of(keyspace.back_up(endpoint, shard, &options).await?);
     while let Some(found) = stream.take().await? {
         match found.section.kind() {

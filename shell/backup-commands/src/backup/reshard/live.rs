@@ -72,7 +72,7 @@ pub async fn run(job: ReshardJob<'_>, changes: &mut Changes) -> Result<Option<Re
                 )]);
             }
         }
-        resurveyed = NodeSurvey::of(client, name).await?;
+        resurveyed = Some(NodeSurvey::of(client, name).await?);
     }
     if job.pause_max.is_some_and(|most| most < job.survey.copy_time(job.survey.size().1, job.new)) {
         let does = format!("has to cover the whole copy, since {cause}, and would last");
@@ -92,7 +92,7 @@ async fn conclude(
     let (name, drop) = (job.wanted.name, job.wanted.drop);
     let dropped = unmovable::check_reports(name, reports, drop).unwrap_or_default();
     changes.add(dropped.iter().map(|data| format!("keyspace {name} continues without {data}")));
-    let after = NodeSurvey::of(job.target.client(), name).await.ok().flatten();
+    let after = NodeSurvey::of(job.target.client(), name).await.ok();
     changes.add(after.as_ref().and_then(|after| beyond_quota(name, job.new, after.key_bytes())));
     let sent = |count: fn(&PassReport) -> u64| reports.iter().map(count);
     let keeps = |kind| !drop.contains(&kind);
@@ -117,9 +117,8 @@ impl LiveReshard<'_> {
     async fn run(mut self) -> Result<(Vec<PassReport>, Duration), PassFailure> {
         let (job, name, number) = (self.job, self.job.wanted.name, self.rounds.number());
         self.rounds.run(PassWork::Pass).await?;
-        if job.is_checked
-            && let Some(later) = NodeSurvey::of(job.target.client(), name).await?
-        {
+        if job.is_checked {
+            let later = NodeSurvey::of(job.target.client(), name).await?;
             job.survey.check_idempotency_keys(&later)?;
         }
         self.catch_up().await?;

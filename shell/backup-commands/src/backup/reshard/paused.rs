@@ -31,7 +31,7 @@ pub async fn run(job: ReshardJob<'_>, changes: &mut Changes) -> Result<Resharded
     progress.finish();
     let (input, mut planner) = (input?, Planner::new(WantedShards { hash: Some(new.hash), ..wanted }));
     let mut verified = check::verify(&input, json, |found, contents| planner.add(found, contents)).await?;
-    let plan = planner.finish(&mut verified, true)?;
+    let plan = planner.finish(&mut verified)?;
     let Some((plan, moves)) = plan.as_ref().and_then(|plan| Some((plan, plan.moves.as_ref()?))) else {
         return Err(Failure::error(format!("another command has changed the shards of keyspace {name}")));
     };

@@ -67,14 +67,9 @@ impl CopySize {
 }
 
 impl NodeSurvey {
-    /// Asks all nodes about a keyspace, which need not exist. `None` if the cluster is below version 10.
-    pub async fn of(client: &Client, name: &str) -> Result<Option<NodeSurvey>, Failure> {
-        let first = match client.keyspace(name).reshard_state().send().await.map_err(Failure::from) {
-            Err(failure) if failure.is_unsupported() => {
-                return Ok(None);
-            }
-            first => first?.into_result(),
-        };
+    /// Asks all nodes about a keyspace, which need not exist.
+    pub async fn of(client: &Client, name: &str) -> Result<NodeSurvey, Failure> {
+        let first = client.keyspace(name).reshard_state().send().await?.into_result();
         let nodes = client.nodes().send().await?.into_result().nodes;
         let mut endpoints = client.endpoints().to_vec();
         let announced = nodes.iter().filter_map(|node| address_of(client, node));
@@ -113,7 +108,7 @@ impl NodeSurvey {
             .flat_map(|it| it.problems)
             .filter(|it| it.state == HealthState::Outage && !it.nodes.is_empty());
         let outages = problems.map(|problem| problem.message).collect();
-        Ok(Some(NodeSurvey {
+        Ok(NodeSurvey {
             running,
             endpoints,
             silent,
@@ -123,7 +118,7 @@ impl NodeSurvey {
             leaders,
             has_degraded,
             states,
-        }))
+        })
     }
 
     /// The node that sends each of this many shards: its leader, or else its newest replica. `None` unless a replica of

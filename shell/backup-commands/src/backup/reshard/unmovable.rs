@@ -23,11 +23,8 @@ pub fn check(
     details: &KeyspaceDetails,
     census: &Census,
     allowed: &[Unmovable],
-    moves_all: bool,
 ) -> Result<Vec<String>, Failure> {
-    // Without a spread stream, all streams and groups are in shard 0, and can stay there.
-    let is_moved = |kind| moves_all || kind == Unmovable::Streams && spread_streams(details).is_empty();
-    judge(&saved.name, allowed, is_moved, |kind| described(kind, saved, details, census))
+    judge(&saved.name, allowed, |kind| described(kind, saved, details, census))
 }
 
 /// Like [`check`], for the reports on the old shards of a live reshard, in their order.
@@ -49,20 +46,18 @@ pub fn check_reports(
         Unmovable::Reservations => total("reservation", |shard| shard.reservations),
         Unmovable::SupersededWrites => None,
     };
-    judge(name, allowed, |_| true, describe)
+    judge(name, allowed, describe)
 }
 
-/// `is_moved` says whether this move keeps a kind of data that can move at all.
 fn judge(
     keyspace: &str,
     allowed: &[Unmovable],
-    is_moved: impl Fn(Unmovable) -> bool,
     describe: impl Fn(Unmovable) -> Option<String>,
 ) -> Result<Vec<String>, Failure> {
     let (mut names, mut dropped, mut refused) = (Vec::new(), Vec::new(), Vec::new());
     for kind in Unmovable::value_variants() {
         let can_move = match kind {
-            Unmovable::IdempotencyKeys | Unmovable::Leases | Unmovable::Streams => is_moved(*kind),
+            Unmovable::IdempotencyKeys | Unmovable::Leases | Unmovable::Streams => true,
             Unmovable::ProvisionalWrites | Unmovable::Reservations | Unmovable::SupersededWrites => false,
         };
         if can_move && !allowed.contains(kind) {

@@ -65,35 +65,11 @@ async fn a_shard_is_sent_whole_and_comes_back_into_an_empty_keyspace_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_format_is_refused_for_a_shard_with_more_than_it_can_hold() {
-    let (_directory, node) = node().await;
-    let change = async |method, path: &str, body: &str| {
-        let headers = [("idempotency-key", "once")];
-        let headers = if path.contains("/keys/") { &headers[..] } else { &[] };
-        let answer =
-            send(&node, method, &format!("/v1/keyspaces/{path}"), headers, body.as_bytes().to_vec()).await;
-        assert!(answer.status().is_success(), "{path}: {}", answer.text().await.unwrap());
-    };
-    change(Method::PUT, "default/streams/orders", "").await;
-    change(Method::PUT, "registers", r#"{"replication": "paxos"}"#).await;
-    change(Method::PUT, "registers/keys/a", "1").await;
-    for (keyspace, data) in [("default", "streams"), ("registers", "idempotency keys")] {
-        let path = format!("/v1/keyspaces/{keyspace}/backup");
-        let refused = problem(get(&node, &path, &[]).await, 400, "INVALID_ARGUMENT").await.to_string();
-        assert!(refused.contains(data) && refused.contains("format=2"), "{refused}");
-        assert_eq!(get(&node, &format!("{path}?format=2"), &[]).await.status(), StatusCode::OK);
-    }
-    change(Method::DELETE, "default/streams/orders", "").await;
-    assert_eq!(get(&node, BACKUP, &[]).await.status(), StatusCode::OK);
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_backup_or_restore_request_is_refused() {
     let (_directory, node) = node().await;
     problem(get(&node, "/v1/keyspaces/other/backup", &[]).await, 404, "KEYSPACE_NOT_FOUND").await;
     problem(get(&node, &format!("{BACKUP}?shard=1"), &[]).await, 400, "INVALID_ARGUMENT").await;
-    for query in ["format=0", "format=3", "read=causal"] {
+    for query in ["format=1", "format=3", "read=causal"] {
         problem(get(&node, &format!("{BACKUP}?{query}"), &[]).await, 400, "INVALID_ARGUMENT").await;
     }
     problem(send(&node, Method::POST, BACKUP, &[], vec![0; 17]).await, 400, "INVALID_ARGUMENT").await;

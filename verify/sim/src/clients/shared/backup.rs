@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use backup::{FORMAT, Kind, Origin, Row, Section, Shard};
+use backup::{Kind, Origin, Row, Section, Shard};
 use backups::{Authority, ExportError, Majority, ShardExport};
 use node::{
     Op, ReplyBody,
@@ -100,7 +100,6 @@ pub(super) async fn export(client: &Customer, shard: u32, source: Source) -> Res
         keyspace: KEYSPACE,
         shard,
         view: &view,
-        format: FORMAT,
         users: None,
         known: &BTreeSet::new(),
         authority,
