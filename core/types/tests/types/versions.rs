@@ -19,7 +19,7 @@ fn features_are_ordered_by_version() {
 #[test]
 fn the_upgrade_page_has_all_releases_and_features() {
     let page = fs::read_to_string(PAGE).unwrap();
-    let (prose, rest) = page.split_once(MARKER).expect("the page has the marker");
+    let (prose, _) = page.split_once(MARKER).expect("the page has the marker");
     let mut text =
         format!("{prose}{MARKER}\n| release | commit | newest cluster version |\n|---|---|---:|\n");
     text += &format!("| {} | this release | {NEWEST} |\n", env!("CARGO_PKG_VERSION"));
@@ -31,7 +31,6 @@ fn the_upgrade_page_has_all_releases_and_features() {
         let (adds, before) = feature.description();
         text += &format!("| {} | {adds} | {before} |\n", feature.since());
     }
-    text += &rest[rest.find("\n## ").expect("a section follows the tables")..];
     if std::env::var_os("UPDATE").is_some() {
         fs::write(PAGE, text).unwrap();
     } else {
