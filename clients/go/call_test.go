@@ -329,18 +329,6 @@ func TestSyncNamesTheMirrorsFailure(t *testing.T) {
 	}
 }
 
-func TestStrongPagesWithoutAPositionFail(t *testing.T) {
-	k, requests := scripted(t, ok(`{"items":[{}],"next":"62"}`))
-	_, err := k.List(background, ListOptions{Limit: 2000})
-	expect(t, err, ErrUnsupportedVersion, NotApplied)
-	for _, err := range k.Scan(background, ListOptions{}) {
-		expect(t, err, ErrUnsupportedVersion, NotApplied)
-	}
-	if len(requests()) != 2 {
-		t.Fatal(requests())
-	}
-}
-
 func TestInvalidArgumentsSendNothing(t *testing.T) {
 	k, requests := scripted(t, ok("{}"))
 	errorOf := func(_ any, err error) error { return err }

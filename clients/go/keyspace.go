@@ -170,15 +170,6 @@ type Page struct {
 	Receipt  Receipt
 }
 
-// checkInstant refuses to continue a strong list whose later pages would show the present state.
-func (p Page) checkInstant() error {
-	if p.Next != "" && p.Position == "" && p.Receipt.Delivered == "linearizable" {
-		return notApplied(ErrUnsupportedVersion, "the cluster cannot show several pages at one instant",
-			"finalize the cluster's upgrade, or pass a weaker level as Read")
-	}
-	return nil
-}
-
 // List returns one page of keys. [Keyspace.Scan] returns all keys.
 func (k *Keyspace) List(ctx context.Context, o ListOptions) (Page, error) {
 	limit := o.Limit
@@ -191,9 +182,6 @@ func (k *Keyspace) List(ctx context.Context, o ListOptions) (Page, error) {
 	o.Limit = pageKeys
 	page, _, err := k.list(ctx, o, "")
 	for err == nil && page.Next != "" && len(page.Items) < limit {
-		if err := page.checkInstant(); err != nil {
-			return Page{}, err
-		}
 		o.Limit, o.Cursor, o.At = min(pageKeys, limit-len(page.Items)), page.Next, page.Position
 		var more Page
 		if more, _, err = k.list(ctx, o, ""); err != nil {
@@ -230,9 +218,6 @@ func (k *Keyspace) Pages(ctx context.Context, options ListOptions) iter.Seq2[Pag
 	return func(yield func(Page, error) bool) {
 		for next := options; ; {
 			page, err := k.List(ctx, next)
-			if err == nil && next.At == "" {
-				err = page.checkInstant()
-			}
 			if !yield(page, err) || err != nil || page.Next == "" {
 				return
 			}

@@ -169,7 +169,7 @@ def test_a_scan_shows_one_instant_until_that_is_compacted(keyspace: Keyspace) ->
             list(scan)
 
 
-def test_strong_pages_keep_their_position_or_fail(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_strong_pages_keep_their_position(monkeypatch: pytest.MonkeyPatch) -> None:
     keys = Client("127.0.0.1:1").keyspace()
     sent = script(monkeypatch, ok(items=[], next="62", position="3,4"), ok(items=[], next=None))
     keys.list(limit=2000, cursor="61")
@@ -177,10 +177,6 @@ def test_strong_pages_keep_their_position_or_fail(monkeypatch: pytest.MonkeyPatc
         ("true", None),
         (None, "3,4"),
     ]
-    script(monkeypatch, ok(items=[], next="62"))
-    for read in lambda: keys.list(limit=2000), lambda: list(keys.scan()):
-        with pytest.raises(QuorateError, match="one instant"):
-            read()
 
 
 def test_a_leader_works_with_await(keyspace: Keyspace, endpoints: list[str]) -> None:

@@ -13,7 +13,7 @@ import {
   toBytes,
   type WireInteger,
 } from './encoding.js';
-import { hasCode, invalid, notApplied } from './errors.js';
+import { hasCode, invalid } from './errors.js';
 import { Group, type GroupSummary, listGroups } from './group.js';
 import { decodeItem, type Entry, type Item, type WireItem, withContent } from './items.js';
 import { Lease, type LeaseOptions } from './lease.js';
@@ -177,7 +177,7 @@ export class Keyspace {
     const leftMs = countdown(options.timeoutMs ?? this.#channel.transport.timeoutMs);
     const page = await this.list(prefix, { ...options, limit: PAGE_KEYS });
     while (page.next !== undefined && page.items.length < limit) {
-      const rest = { limit: Math.min(PAGE_KEYS, limit - page.items.length), cursor: page.next, at: instantOf(page) };
+      const rest = { limit: Math.min(PAGE_KEYS, limit - page.items.length), cursor: page.next, at: page.position };
       const { items, next } = await this.list(prefix, { ...options, ...rest, timeoutMs: leftMs() });
       page.items.push(...items);
       page.next = next;
@@ -190,7 +190,7 @@ export class Keyspace {
     let page = await this.list(prefix, options);
     for (let at: string | undefined; page.next !== undefined;) {
       const cursor = page.next;
-      at ??= instantOf(page);
+      at ??= page.position;
       yield page;
       page = await this.list(prefix, { ...options, cursor, at });
     }
@@ -315,11 +315,4 @@ export class Keyspace {
   groups(options?: ReadOptions): AsyncGenerator<GroupSummary, void> {
     return listGroups(this.#channel, options);
   }
-}
-
-/** Returns the position for the pages after this page. A strong list never continues without one. */
-function instantOf({ position, receipt }: Page): string | undefined {
-  if (position !== undefined || receipt.delivered !== 'linearizable') return position;
-  const nextStep = "finalize the cluster's upgrade, or pass a weaker level as read";
-  throw notApplied('UNSUPPORTED_VERSION', 'the cluster cannot show several pages at one instant', nextStep);
 }

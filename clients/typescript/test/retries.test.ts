@@ -162,12 +162,6 @@ test('a function does not run again after an unknown outcome', async () => {
   assert.equal(runs, 1);
 });
 
-test('strong pages without a position fail', async () => {
-  const { keyspace } = scripted(ok({ items: [], next: '62' }));
-  await assert.rejects(keyspace.list('', { limit: 2000 }), /one instant/);
-  await assert.rejects(keyspace.scan('').next(), /one instant/);
-});
-
 test('a function cannot use a provisional read', async () => {
   const { keyspace } = scripted(ok({}, { delivered: 'provisional' }));
   await assert.rejects(
