@@ -45,6 +45,12 @@ impl MeteredReads {
         self.cost_bytes += bytes.max(READ_COST_BYTES_MIN);
     }
 
+    /// Counts bytes that were read through a cache, many in each operation of the disk.
+    pub fn count_cached(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        self.cost_bytes += bytes;
+    }
+
     /// Whether the step should end.
     pub fn are_spent(&self) -> bool {
         self.cost_bytes >= self.cost_bytes_max

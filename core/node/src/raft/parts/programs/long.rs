@@ -123,7 +123,7 @@ impl Programs {
         let scripts = context.config.scripts.clone();
         let (member, time, cpu_ms) =
             (replica.own().id, runtime.time.clone(), context.config.limits.script_cpu_ms);
-        let limits = limits_of(context, BASE_WORK_US + WORK_US_PER_CPU_MS * cpu_ms);
+        let limits = limits_of(BASE_WORK_US + WORK_US_PER_CPU_MS * cpu_ms);
         let work = Box::new(move || {
             if token.upgrade().is_none() {
                 return Ok(JobResult::Program(member, None));

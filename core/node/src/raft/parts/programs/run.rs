@@ -189,7 +189,7 @@ impl Programs {
         let noting = used.map(|used| UsedKeys::new(rows, program, used));
         let rows = noting.as_ref().map_or(rows, |noting| noting);
 
-        let limits = ProgramLimits { is_trial: true, ..limits_of(context, TRIAL_US_MAX) };
+        let limits = ProgramLimits { is_trial: true, ..limits_of(TRIAL_US_MAX) };
         let trial =
             Context { limits, time: runtime.time.as_deref(), ..shard.with(rows, started.id, lease_left_ms) };
         let run = run_counted(program, trial, runtime.scripts.of(context.config, group))?;
@@ -372,7 +372,7 @@ fn without_running(result: ProgramResult) -> ProgramRun {
 }
 
 /// The limits of a program's final run at this leader.
-pub(super) fn limits_of(context: &EngineContext<'_>, work_us: u64) -> ProgramLimits {
+pub(super) fn limits_of(work_us: u64) -> ProgramLimits {
     ProgramLimits { work_us, is_trial: false, changes: PROGRAM_CHANGES_MAX, entry_bytes: PROGRAM_BYTES_MAX }
 }
 
