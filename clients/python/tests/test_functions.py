@@ -26,7 +26,6 @@ from quorate import (
     InvalidArgumentError,
     Keyspace,
     LeaseLostError,
-    QuorateError,
     Transaction,
     UnavailableError,
     txn,
