@@ -52,7 +52,7 @@ impl Settings {
                 mark_inherited(&mut contract, setting, default.is_some());
             }
         }
-        self.validated(contract)
+        super::validated(contract)
     }
 
     /// Whether a setting has its value from the defaults. A field that the HTTP API has changed since is the topic's own.

@@ -194,7 +194,7 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
         let members = first.first_members(&topology, group);
         // Half of the items stay for the later shards.
         let rules = MarkRules { cut_index, items_max: Some(items_left / 2 / MARKS_MAX) };
-        let mut found = inspect_group(&mut store, &log, group, &members, rules, &mut |_| Ok(()))?;
+        let found = inspect_group(&mut store, &log, group, &members, rules, &mut |_| Ok(()))?;
         let items: usize = found.marks.iter().flat_map(|mark| &mark.baseline).map(|it| it.items()).sum();
         items_left -= items;
         store.forget(group);

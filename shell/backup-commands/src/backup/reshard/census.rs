@@ -97,7 +97,7 @@ impl<'a> Planner<'a> {
     pub fn finish(self, verified: &mut VerifiedBackup) -> Result<Option<Resharding>, Failure> {
         let WantedShards { saved_name, name, drop, .. } = self.wanted;
         let saved = verified.contents.keyspaces.iter().find(|saved| saved.name == saved_name);
-        let (Some(saved), Some(details), Some(mut census)) =
+        let (Some(saved), Some(details), Some(census)) =
             (saved, verified.details.get_mut(saved_name), self.census)
         else {
             return Ok(None);

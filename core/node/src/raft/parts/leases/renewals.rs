@@ -109,7 +109,7 @@ impl Leases {
     /// response has to wait for that entry.
     pub(super) fn log_renewal(
         &mut self,
-        context: &EngineContext<'_>,
+        _context: &EngineContext<'_>,
         replica: &LocalReplica,
         id: LeaseId,
         lease: &LeaseRecord,
@@ -118,7 +118,7 @@ impl Leases {
         let needed_ms =
             replica.clock.at(asked_ms).saturating_add(lease.ttl_ms).saturating_add(DRIFT_MARGIN_MS);
         let is_covered = lease.ends_ms >= Some(needed_ms) && replica.clock.is_stamped_in(replica.raft.term());
-        if is_covered || types::has_bug!(context.has_bug(types::Planted::RenewalNotLogged)) {
+        if is_covered || types::has_bug!(_context.has_bug(types::Planted::RenewalNotLogged)) {
             return false;
         }
         types::mark!("renewal_logged");
