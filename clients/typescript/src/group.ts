@@ -69,6 +69,8 @@ export interface JobQueue extends Record<JobState, number> {
   /** The age of the oldest unfinished job, and the time for which a ready job has waited for a worker. */
   oldestAgeMs: number;
   waitMs: number;
+  /** Whether unfinished jobs make a partition refuse its producers. */
+  full: boolean;
 }
 
 export interface JobQueues {

@@ -149,6 +149,8 @@ class JobQueue:
     """Age of the oldest unfinished job, to within ten seconds."""
     wait_ms: int
     """Time for which a ready job has waited for a worker, to within ten seconds."""
+    full: bool
+    """Whether unfinished jobs make a partition refuse its producers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,9 +285,9 @@ def job_error(code: str, detail: str, next_step: str, applied: Applied = "not_ap
 def job_queues(answer: Answer) -> JobQueues:
     """Parses the counts of a group."""
     said = answer.json
-    queues = tuple(
-        JobQueue(**{field.name: queue[field.name] for field in fields(JobQueue)}) for queue in said["queues"]
-    )
+    # Nodes of 0.7.0 have no full queues, and lack the field.
+    rows = ({"full": False, **queue} for queue in said["queues"])
+    queues = tuple(JobQueue(**{field.name: row[field.name] for field in fields(JobQueue)}) for row in rows)
     return JobQueues(queues, unavailable_partitions(said), answer.receipt)
 
 
