@@ -26,10 +26,11 @@ const GUARDS: [HeaderName; 6] = [
 ];
 
 /// The product's headers of requests, without their prefix `quorate-`.
-const OWN_HEADERS: [&str; 13] = [
+const OWN_HEADERS: [&str; 14] = [
     "client",
     "digest",
     "fence",
+    "in-order",
     "partial",
     "phases",
     "priority",
