@@ -138,7 +138,7 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
         // The workers that would free the disk create their streams at each start.
         Err(problem) if problem.code() == ErrorCode::NoSpace => {
             let name = call.name();
-            return match look_up(&call.strong().streams()?, name).await {
+            return match look_up(&call.strong().streams()?.partial(true), name).await {
                 Ok((stream, _, receipt)) if fields::matches(&contract, &stream.contract, shards) => {
                     Ok(changed(stream, shards, &receipt))
                 }
@@ -151,7 +151,7 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
         (Ok(ChangeResult::Stream(stream)), receipt) => Ok(created(*stream, shards, &receipt)),
         (Ok(_), _) => Err(unexpected().into()),
         (Err(Refusal::Exists(name)), _) => {
-            let (stream, _, receipt) = look_up(&call.strong().streams()?, name.clone()).await?;
+            let (stream, _, receipt) = look_up(&call.strong().streams()?.partial(true), name.clone()).await?;
             if fields::matches(&contract, &stream.contract, shards) {
                 return Ok(changed(stream, shards, &receipt));
             }
@@ -199,10 +199,14 @@ async fn ensure(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let changes: api::Contract = call.document(body).await?;
     let shards = call.streams()?.known_shards().await?;
     loop {
-        let change = match look_up(&call.streams()?, call.name()).await {
+        // A stopped shard must not keep a program from starting.
+        let access = call.streams()?.partial(true);
+        let change = match look_up(&access, call.name()).await {
             Ok((stream, partitions, receipt)) => {
                 let contract = Box::new(fields::ensured(&stream.contract, &changes, shards)?);
-                if partitions.iter().any(|bounds| bounds.start < bounds.end) {
+                if !access.unavailable().is_empty()
+                    || partitions.iter().any(|bounds| bounds.start < bounds.end)
+                {
                     fields::check_no_further_group(&stream.contract, &contract)?;
                 }
                 if *contract == stream.contract {

@@ -15,7 +15,7 @@ use stream::{
     },
 };
 use tokio::time::{Instant, timeout_at};
-use types::{Applied, Problem};
+use types::{Applied, ErrorCode, Problem};
 
 use super::{RESPONSE_BYTES, record_of};
 use crate::{
@@ -79,6 +79,11 @@ fn failed(WorkFailure { error, is_begun }: WorkFailure<Problem>) -> HttpProblem 
     if is_begun || error.applied != Applied::NotApplied {
         let next_step = "send the same request again, with \"repeated\": true".into();
         return Problem { applied: Applied::Unknown, next_step, ..error }.into();
+    }
+    if error.code == ErrorCode::PermissionDenied {
+        let next_step =
+            format!("{}; a take needs write only while the stream's groups lack its group", error.next_step);
+        return crate::streams::call::of_problem(Problem { next_step, ..error });
     }
     crate::streams::call::of_problem(error)
 }
