@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use node::{DiskQuota, GroupStatus};
 use stream::{
-    Answer, Cleanup, Query, Refusal, Stream,
+    Answer, Change, Cleanup, Partition, Query, Refusal, Stream,
     compact::{KEYS_MAX, Reclaimer, compact},
     consume::Streams,
 };
@@ -71,6 +71,12 @@ impl Round<'_> {
                         return;
                     }
                     let result = self.visit_partition(&access, group, (stream, partition)).await;
+                    if result.as_ref().is_err_and(|problem| problem.code == ErrorCode::NoSpace) {
+                        // A new rewrite removes the unfinished copy, whose space the workers need. The next round
+                        // does that too, so a failure is ignored.
+                        let at = Partition::new(&stream.name, partition);
+                        drop(access.command(Change::BeginRewrite { at }.into()).await);
+                    }
                     sleep(self.pause_after(result, &group.keyspace, (stream, partition))).await;
                 }
             }
