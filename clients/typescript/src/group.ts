@@ -157,15 +157,17 @@ export class Group {
 
   /** Counts the jobs of each stream. */
   async queues(options?: ReadOptions): Promise<JobQueues> {
-    type WireQueue = Omit<JobQueue, 'deadLetter' | 'oldestAgeMs' | 'waitMs'> & {
+    type WireQueue = Omit<JobQueue, 'deadLetter' | 'oldestAgeMs' | 'waitMs' | 'full'> & {
       dead_letter: string | null;
       oldest_age_ms: number;
       wait_ms: number;
+      /** Nodes of 0.7.0 have no full queues. */
+      full?: boolean;
     };
     type Wire = { queues: WireQueue[]; unavailable: WireUnavailable[] };
     const { json, receipt } = await this.channel.get<Wire>(`${this.#path}/queues`, {}, options);
-    const queues = json.queues.map(({ dead_letter, oldest_age_ms, wait_ms, ...counts }) => {
-      return { ...counts, deadLetter: dead_letter ?? undefined, oldestAgeMs: oldest_age_ms, waitMs: wait_ms };
+    const queues = json.queues.map(({ dead_letter, oldest_age_ms, wait_ms, full = false, ...counts }) => {
+      return { ...counts, full, deadLetter: dead_letter ?? undefined, oldestAgeMs: oldest_age_ms, waitMs: wait_ms };
     });
     return { queues, unavailable: json.unavailable, receipt };
   }

@@ -188,6 +188,17 @@ def check_idle_workers(site: Site) -> None:
         assert sorted(int(texts(take.result())) for take in takes) == list(range(20))
 
 
+def check_full(site: Site) -> None:
+    queue = Queue(site, "full", groups=["full"], retention_bytes=1000)
+    queue.add("x" * 2000)
+    wait_until("the full queue", lambda: queue.ask("GET", "queues")["queues"][0]["full"])
+    site.refuses("QUOTA_EXCEEDED", "POST", "streams/full/records", b"late")
+    (job,) = queue.take()
+    assert queue.report(job, "ack") == "applied"
+    wait_until("the open queue", lambda: not queue.ask("GET", "queues")["queues"][0]["full"])
+    queue.add("late")
+
+
 def check_kafka(cluster: Cluster) -> None:
     queue = Queue(Site(cluster, cluster.entry_node, "default"), "guarded")
     queue.add("a")
@@ -201,7 +212,7 @@ def check_kafka(cluster: Cluster) -> None:
 def work(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with Cluster(options.binary, folder) as cluster:
         for site in sites(cluster):
-            for check in check_actions, check_attempts, check_mending, check_kinds, check_idle_workers:
+            for check in check_actions, check_attempts, check_mending, check_kinds, check_idle_workers, check_full:
                 check(site)
         check_kafka(cluster)
         for keyspace in KEYSPACES:

@@ -34,6 +34,7 @@ pub(crate) struct Jobs {
     pub(crate) removed: u64,
     pub(crate) age_ms: u64,
     pub(crate) wait_ms: u64,
+    pub(crate) is_full: bool,
 }
 
 impl Backlog {
@@ -49,9 +50,9 @@ impl Backlog {
     fn urgency(&self) -> impl Ord + use<> {
         match *self {
             Backlog::Ordered { records, ms } => (false, false, 0, ms, records),
-            Backlog::Shared(Jobs { counts, removed, age_ms, wait_ms }) => {
+            Backlog::Shared(Jobs { counts, removed, age_ms, wait_ms, is_full }) => {
                 let has_dead = counts[JobState::Dead] + counts[JobState::Dying] > 0;
-                (removed > 0, has_dead, wait_ms, age_ms, counts.sum())
+                (removed > 0, has_dead || is_full, wait_ms, age_ms, counts.sum())
             }
         }
     }
@@ -64,6 +65,7 @@ impl Backlog {
             (Backlog::Shared(sum), Backlog::Shared(jobs)) => {
                 JobState::ALL.into_iter().for_each(|state| sum.counts[state] += jobs.counts[state]);
                 sum.removed += jobs.removed;
+                sum.is_full |= jobs.is_full;
                 (sum.age_ms, sum.wait_ms) = (sum.age_ms.max(jobs.age_ms), sum.wait_ms.max(jobs.wait_ms));
             }
             _ => unreachable!("each kind of group has its own sum"),

@@ -57,8 +57,8 @@ pub(super) async fn collect(access: &NodeStreams, keyspace: &str, all: &mut Back
 }
 
 fn of_queue(queue: QueueCounts) -> (String, Backlog) {
-    let (counts, removed) = (queue.counts, queue.removed);
-    let jobs = Jobs { counts, removed, age_ms: age_ms(queue.oldest_ms), wait_ms: wait_ms(&queue) };
+    let QueueCounts { counts, removed, is_full, .. } = queue;
+    let jobs = Jobs { counts, removed, age_ms: age_ms(queue.oldest_ms), wait_ms: wait_ms(&queue), is_full };
     (queue.stream, Backlog::Shared(jobs))
 }
 

@@ -126,7 +126,7 @@ fn labels(lag: &Lag) -> [(&str, &str); 3] {
 /// The name and help of a gauge, and its value for the kind of group that has it.
 type LagGauge = (&'static str, &'static str, fn(&Backlog) -> Option<u64>);
 
-const GAUGES: [LagGauge; 5] = [
+const GAUGES: [LagGauge; 6] = [
     ("consumer_lag_records", "Offsets that a group has yet to commit.", |backlog| Some(backlog.lag()?.0)),
     ("consumer_lag_milliseconds", "Age of a group's oldest uncommitted record.", |backlog| {
         Some(backlog.lag()?.1)
@@ -139,6 +139,9 @@ const GAUGES: [LagGauge; 5] = [
     }),
     ("job_wait_milliseconds", "Longest time for which a ready job has waited for a worker.", |backlog| {
         Some(backlog.jobs()?.wait_ms)
+    }),
+    ("queue_full", "1 while unfinished jobs make a stream refuse its producers.", |backlog| {
+        Some(backlog.jobs()?.is_full.into())
     }),
 ];
 

@@ -14,7 +14,7 @@ import { recordView, text } from './records.js';
 /** @typedef {'waiting' | 'running' | 'retrying' | 'dying' | 'dead'} State */
 /**
  * @typedef {Record<State, number> & {stream: string, dead_letter: string?, removed: number, oldest_age_ms: number,
- *   wait_ms: number}} Queue
+ *   wait_ms: number, full?: boolean}} Queue
  */
 /**
  * @typedef {{stream: string, partition: number, offset: number, timestamp_ms: number, value_base64: string?,

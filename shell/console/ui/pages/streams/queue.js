@@ -43,6 +43,15 @@ const removedNotice = (removed) =>
     ),
   );
 
+/** @param {string[]} streams */
+const fullNotice = (streams) =>
+  streams.length > 0 &&
+  notice(
+    'warn',
+    `Full queues refuse new jobs: ${streams.join(', ')}`,
+    h('p', 'Finish or cancel jobs, or raise the stream’s ', h('code', 'retention_bytes'), '.'),
+  );
+
 /** @param {import('./stream.js').Selection} selection @param {HTMLElement} root */
 export function showQueue(selection, root) {
   const { page, signal, keyspace, name } = selection;
@@ -74,6 +83,7 @@ export function showQueue(selection, root) {
       localNotice(),
       unavailableNotice(unavailable),
       removedNotice(removed),
+      fullNotice(queues.filter((queue) => queue.full).map((queue) => queue.stream)),
       card(
         name,
         h(
