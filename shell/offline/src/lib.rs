@@ -81,14 +81,19 @@ impl OfflineError {
         match self {
             OfflineError::NotDataDir => Some("give the `data_dir` of the node's configuration"),
             OfflineError::NoMembers => {
-                Some("start the node once with this release, stop it, and inspect it again")
+                Some("start the node once with this release, stop it, and repeat the command")
             }
             OfflineError::OldFormat => Some(
                 "use that release, or run `quorate upgrade convert --data-dir DIR` first, on the directory or on a copy",
             ),
-            OfflineError::PlanFile(_) | OfflineError::Unconverted(_) => {
-                Some("free some space or repair the disk, and repeat the command")
-            }
+            OfflineError::PlanFile(_)
+            | OfflineError::Unconverted(node::Fatal::Store(
+                StoreError::Disk(_) | StoreError::NoRoomToConvert { .. },
+            )) => Some("free some space or repair the disk, and repeat the command"),
+            OfflineError::Unconverted(_) => Some(
+                "the store is unchanged; restore its files, use the data directory of another node, or read the intact \
+                 data with the release that wrote it",
+            ),
             OfflineError::DataDir(_) | OfflineError::Stopped => None,
             OfflineError::Unreadable(_) | OfflineError::NoCopy { .. } => {
                 Some("use the data directory of another node")

@@ -1,12 +1,20 @@
 //! Converts the store of an earlier release before the node starts. That release may not start again afterwards, so the
 //! directory stays unchanged while the cluster still needs it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ops::ControlFlow,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use gateway::tasks::spawn_blocking;
 use host::{peer::ask_version, run::guard, tls::PeerTls};
-use node::{Mismatch, recovery::Conversion};
+use node::{Fatal, Mismatch, recovery::Conversion};
 use storage::{Files, Identity, OldStore, OwnDisk, OwnDiskError, PeerRecords, StoreOptions, wal};
 use types::{NodeId, versions};
 
@@ -15,15 +23,21 @@ use crate::{config::ServerConfig, error::ServerError};
 /// Progress between two lines of the log, in percent.
 const LOGGED_PERCENT: u64 = 5;
 
-/// Converts the directory's store, unless the upgrade is held, or a peer's release is below the floor.
+/// Converts the directory's store, unless the upgrade is held, or a peer's release is below the floor. Breaks if
+/// `shutdown` completes meanwhile. The next start then begins again.
 pub(crate) async fn convert(
     config: &ServerConfig,
     files: Arc<dyn Files>,
     tls: Option<&PeerTls>,
-) -> Result<(), ServerError> {
+    shutdown: &mut BoxFuture<'static, ()>,
+) -> Result<ControlFlow<()>, ServerError> {
     let (own, data_dir) = (config.clone(), config.data_dir.display().to_string());
-    let opened = spawn_blocking(move || guard("conversion", || open(&own, files))).await;
-    let Some(conversion) = opened.expect("a panic ends the process")? else { return Ok(()) };
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    let flag = is_stopped.clone();
+    let opened = spawn_blocking(move || guard("conversion", || open(&own, files, flag))).await;
+    let Some(conversion) = opened.expect("a panic ends the process")? else {
+        return Ok(ControlFlow::Continue(()));
+    };
     if conversion.is_below_floor {
         if conversion.is_held || config.holds_upgrade {
             return Err(ServerError::Held { data_dir });
@@ -40,13 +54,29 @@ pub(crate) async fn convert(
             tracing::info!(percent, "converting the store");
         }
     };
-    let converted = spawn_blocking(move || guard("conversion", || conversion.run(&mut log))).await;
-    converted.expect("a panic ends the process").map_err(|source| ServerError::Store { data_dir, source })?;
+    let mut job = pin!(spawn_blocking(move || guard("conversion", || conversion.run(&mut log))));
+    let ended = tokio::select! {
+        converted = &mut job => Some(converted),
+        () = shutdown => None,
+    };
+    let Some(converted) = ended else {
+        is_stopped.store(true, Relaxed);
+        // The directory must stay locked until the job has removed its copy.
+        drop(job.await);
+        return Ok(ControlFlow::Break(()));
+    };
+    converted
+        .expect("a panic ends the process")
+        .map_err(|source| ServerError::Convert { data_dir, source })?;
     tracing::info!("the store is converted");
-    Ok(())
+    Ok(ControlFlow::Continue(()))
 }
 
-fn open(config: &ServerConfig, files: Arc<dyn Files>) -> Result<Option<Conversion>, ServerError> {
+fn open(
+    config: &ServerConfig,
+    files: Arc<dyn Files>,
+    is_stopped: Arc<AtomicBool>,
+) -> Result<Option<Conversion>, ServerError> {
     let data_dir = || config.data_dir.display().to_string();
     let disk_error = |source: OwnDiskError| ServerError::Disk { data_dir: data_dir(), source };
     let records = PeerRecords::load(&*files).map_err(|error| disk_error(error.into()))?.unwrap_or_default();
@@ -56,11 +86,16 @@ fn open(config: &ServerConfig, files: Arc<dyn Files>) -> Result<Option<Conversio
     let identity = Identity { cluster: config.cluster_id()?, node: config.node_id() };
     let log =
         wal::read(&*files, &identity).map_err(|source| ServerError::Log { data_dir: data_dir(), source })?;
-    OldStore::open(files, StoreOptions { cache_bytes: config.node_limits().store_cache_bytes })
-        .map_err(|source| ServerError::Store { data_dir: data_dir(), source })?
-        .map(|store| Conversion::of(store, &log, identity.node, &founders))
-        .transpose()
-        .map_err(|source| ServerError::Recover { data_dir: data_dir(), source })
+    let limits = config.node_limits();
+    let opened = OldStore::open(files, StoreOptions { cache_bytes: limits.store_cache_bytes });
+    let opened = opened.map_err(|source| ServerError::Convert { data_dir: data_dir(), source })?;
+    let Some(mut store) = opened else { return Ok(None) };
+    store.expect_memtables_of(limits.overlay_bytes);
+    store.stop_when(is_stopped);
+    Conversion::of(store, &log, identity.node, &founders).map(Some).map_err(|source| match source {
+        Fatal::Store(source) => ServerError::Convert { data_dir: data_dir(), source },
+        source => ServerError::Recover { data_dir: data_dir(), source },
+    })
 }
 
 /// Fails if a peer responds with a release below the floor. All peers are silent when the whole cluster is upgraded at once.

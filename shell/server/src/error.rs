@@ -53,11 +53,20 @@ pub enum ServerError {
         /// The reason.
         source: StoreError,
     },
+    /// The store of an earlier release cannot be converted.
+    #[error("{data_dir}: {source}; {}", conversion_next_step(source))]
+    Convert {
+        /// The directory.
+        data_dir: String,
+        /// The reason.
+        source: StoreError,
+    },
     /// The conversion of the store would end the way back that an operator holds open.
     #[error(
-        "{data_dir}: the upgrade is held, but this release must convert the store, and releases before 0.7.0 cannot \
-         start afterwards; nothing was changed; finalize the upgrade to 0.7.0 with that release and `quorate upgrade \
-         finalize`, or give up the way back with `quorate upgrade convert --data-dir {data_dir}`"
+        "{data_dir}: the upgrade is held by `quorate upgrade hold` or QUORATE_HOLD_UPGRADE, but this release must \
+         convert the store, and releases before 0.7.0 cannot start afterwards; nothing was changed; finalize the upgrade \
+         to 0.7.0 with that release and `quorate upgrade finalize`, or give up the way back with \
+         `quorate upgrade convert --data-dir {data_dir}`"
     )]
     Held {
         /// The directory.
@@ -131,6 +140,7 @@ impl ServerError {
             }
             ServerError::Log { source, .. } => !matches!(source, OpenError::Disk(_)),
             ServerError::Store { source, .. }
+            | ServerError::Convert { source, .. }
             | ServerError::Recover { source: node::Fatal::Store(source), .. } => {
                 !matches!(source, StoreError::Disk(_) | StoreError::NoRoomToConvert { .. })
             }
@@ -172,8 +182,22 @@ fn store_next_step(error: &StoreError) -> String {
         StoreError::UnsupportedFormat { .. } => {
             "a later release wrote the file: start that release again".into()
         }
-        StoreError::NoRoomToConvert { .. } => "free that space, or start the earlier release again".into(),
         _ => format!("restore the file, or {REPLACE_THE_DISK}"),
+    }
+}
+
+fn conversion_next_step(error: &StoreError) -> String {
+    match error {
+        StoreError::NoRoomToConvert { .. } => {
+            "nothing was changed; free that space, or start the earlier release again".into()
+        }
+        StoreError::Disk(_) => {
+            "no data is lost; check the disk and its free space, and start the node again".into()
+        }
+        _ => format!(
+            "the store is not converted, so the earlier release can still read its intact data; restore the file, or \
+             {REPLACE_THE_DISK}"
+        ),
     }
 }
 
@@ -186,5 +210,17 @@ mod tests {
         let source = StoreError::UnsupportedFormat { file: "state.redb".into(), found: 9, supported: 2 };
         let text = ServerError::Store { data_dir: "data".into(), source }.to_string();
         assert!(text.ends_with("start that release again") && !text.contains(REPLACE_THE_DISK), "{text}");
+    }
+
+    #[test]
+    fn only_damage_in_a_conversion_needs_another_disk() {
+        let damage = StoreError::Corrupt { file: "state.redb".into(), reason: "a row".into() };
+        let shortage = StoreError::NoRoomToConvert { required_bytes: 9, free_bytes: 2 };
+        let failure = StoreError::Disk(storage::DiskError::Io("a file cannot be synced".into()));
+        for (source, is_damage) in [(damage, true), (shortage, false), (failure, false)] {
+            let error = ServerError::Convert { data_dir: "data".into(), source };
+            let names_replacement = error.to_string().contains(REPLACE_THE_DISK);
+            assert_eq!((error.is_permanent(), names_replacement), (is_damage, is_damage), "{error}");
+        }
     }
 }

@@ -96,7 +96,7 @@ fn run_boxed(
 async fn serve(
     config: ServerConfig,
     console: ConsoleFiles,
-    shutdown: BoxFuture<'static, ()>,
+    mut shutdown: BoxFuture<'static, ()>,
     ready: Box<dyn FnOnce(Ready) + Send>,
 ) -> Result<(), ServerError> {
     let config = config.completed()?;
@@ -191,7 +191,9 @@ async fn serve(
             Err(ServerError::Store { source: StoreError::OldFormat, .. }) => {}
             opened => break opened?,
         }
-        convert(&config, data_dir.files(), tls.as_ref()).await?;
+        if convert(&config, data_dir.files(), tls.as_ref(), &mut shutdown).await?.is_break() {
+            return Ok(());
+        }
     };
     let peer_address =
         config.peer_address().map(str::to_owned).or_else(|| recorded_peer_address(&config, &recovered));

@@ -11,6 +11,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import sys
 import time
 from collections.abc import Callable
@@ -92,6 +93,9 @@ def convert_without_room(servers: Cluster, disks: Disks, old: str) -> str:
 
 
 def convert_with_kills(servers: Cluster, options: argparse.Namespace, check: Callable[[], None], dice: Random) -> str:
+    start_until(servers, "converting the store of")
+    servers.signal(0, signal.SIGTERM)
+    assert servers.wait_exit(0) == 0 and "the store is converted" not in servers.log(0), servers.last_words(0)
     start_until(servers, "percent")
     assert servers.ask(0, "GET", "/healthz")[0] == 200
     servers.kill(0)

@@ -1,6 +1,13 @@
 //! The conversion of the stores of earlier releases: on failing disks, and at a node's start.
 
-use std::{collections::BTreeMap, fs, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fs,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use offline::OfflineError;
 use server::ServerError;
@@ -15,6 +22,8 @@ use crate::{
 };
 
 const OPTIONS: StoreOptions = StoreOptions { cache_bytes: 1 << 20 };
+/// It gives the copy of a small store many files outside the database, as a large store has.
+const MEMTABLE_BYTES: u64 = 64 << 10;
 /// Formats 1 to 4, and unfinished migrations.
 const OLD: [&str; 7] =
     ["0.1.0", "0.3.0", "0.5.0", "0.6.0", "0.5.0-to-0.6.0", "0.5.0-to-0.7.0", "0.6.0-to-0.7.0"];
@@ -36,7 +45,8 @@ fn stored(name: &str) -> MemFiles {
 
 /// Returns whether the store was old.
 fn convert(files: &MemFiles, is_removed: bool) -> Result<bool, StoreError> {
-    let Some(old) = OldStore::open(Arc::new(files.clone()), OPTIONS)? else { return Ok(false) };
+    let Some(mut old) = OldStore::open(Arc::new(files.clone()), OPTIONS)? else { return Ok(false) };
+    old.expect_memtables_of(MEMTABLE_BYTES);
     old.convert(&|_| is_removed, &mut |_| {}).map(|()| true)
 }
 
@@ -59,6 +69,9 @@ fn groups(files: &MemFiles) -> Groups {
 fn converted(old: &MemFiles) -> Groups {
     let files = old.copy();
     assert_eq!(convert(&files, false), Ok(true));
+    let (before, mut runs) = (old.list().unwrap(), files.list().unwrap());
+    runs.retain(|name| name.starts_with("run-"));
+    assert!(runs.len() > 3 && !runs.iter().any(|name| before.contains(name)), "{runs:?}");
     groups(&files)
 }
 
@@ -104,6 +117,28 @@ fn power_may_fail_at_any_step() {
             assert!(groups(&files) == expected, "{name}, after {operations} operations");
         }
         assert!(kept_old > 5, "{name}: {kept_old}");
+    }
+}
+
+#[test]
+fn a_stop_or_a_disk_that_fills_up_leaves_only_the_old_files() {
+    let old = stored("0.6.0");
+    let (names, expected) = (old.list().unwrap(), converted(&old));
+    for fills_up in [false, true] {
+        let (files, is_stopped) = (old.copy(), Arc::new(AtomicBool::new(false)));
+        let mut store = OldStore::open(Arc::new(files.clone()), OPTIONS).unwrap().unwrap();
+        store.expect_memtables_of(MEMTABLE_BYTES);
+        store.stop_when(is_stopped.clone());
+        let mut disturb = |percent: u64| match percent {
+            ..30 => {}
+            _ if fills_up => files.set_capacity(Some(files.used_bytes())),
+            _ => is_stopped.store(true, Relaxed),
+        };
+        let error = store.convert(&|_| true, &mut disturb).unwrap_err();
+        assert_eq!(matches!(error, StoreError::NoRoomToConvert { .. }), fills_up, "{error}");
+        assert_eq!(files.list().unwrap(), names);
+        files.set_capacity(None);
+        assert!(converted(&files) == expected);
     }
 }
 

@@ -3,14 +3,14 @@
 //!
 //! The old store is only read. Its rows are copied into new files and a new database, whose rename is the only commit.
 //!
-//! Wherever the conversion ends, the directory has the whole old store or the whole new one. A
-//! copied group has the totals and the hash that its state records.
+//! Wherever the conversion ends, the directory has the whole old store or the whole new one. A copied group has the
+//! totals and the hash that its state records.
 
 mod blocks;
 mod rows;
 mod source;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use types::{GroupId, Limits};
 
@@ -34,14 +34,12 @@ const MARGIN_PARTS: u64 = 8;
 pub struct OldStore {
     source: OldSource,
     options: StoreOptions,
+    /// See [`OldStore::expect_memtables_of`].
+    memtable_bytes: u64,
 }
 
 fn copied_bytes(key: &[u8], row: &StoredRow) -> u64 {
     key.len() as u64 + row.meta.value_bytes + ROW_HEAD_BYTES
-}
-
-fn sizes_for(all_bytes: u64) -> Sizes {
-    Sizes::new(Limits::default().overlay_bytes, all_bytes, runs::INLINE_BYTES_MAX)
 }
 
 impl OldStore {
@@ -54,7 +52,22 @@ impl OldStore {
             return Ok(None);
         }
         let (engine, Some(tables)) = Engine::open_any(files, options)? else { return Ok(None) };
-        Ok(Some(OldStore { source: guarded(|| OldSource::open(engine, tables))?, options }))
+        let source = guarded(|| OldSource::open(engine, tables))?;
+        Ok(Some(OldStore { source, options, memtable_bytes: Limits::default().overlay_bytes }))
+    }
+
+    /// Like [`Store::expect_memtables_of`]: it decides the sizes of the new files, which are built in memory.
+    pub fn expect_memtables_of(&mut self, bytes: u64) {
+        self.memtable_bytes = bytes;
+    }
+
+    /// Makes the reading of rows fail once the flag is set. A conversion then removes its unfinished copy.
+    pub fn stop_when(&mut self, is_stopped: Arc<AtomicBool>) {
+        self.source.is_stopped = is_stopped;
+    }
+
+    fn sizes_for(&self, all_bytes: u64) -> Sizes {
+        Sizes::new(self.memtable_bytes, all_bytes, runs::INLINE_BYTES_MAX)
     }
 
     /// Returns a store in memory that has only the meta group.
@@ -65,7 +78,7 @@ impl OldStore {
         let files: Arc<dyn Files> = Arc::new(MemFiles::new());
         if let Some(state) = self.source.states.get(&GroupId::META) {
             let engine = Arc::new(Engine::open(files.clone(), self.options)?);
-            self.copy_group(&engine, sizes_for(0), (GroupId::META, *state), &mut |_| {})?;
+            self.copy_group(&engine, self.sizes_for(0), (GroupId::META, *state), &mut |_| {})?;
         }
         Store::open(files, self.options)
     }
@@ -133,7 +146,7 @@ impl OldStore {
         progress: &mut dyn FnMut(u64),
     ) -> Result<Arc<Engine>, StoreError> {
         let new = Arc::new(self.source.engine.create_empty(self.options)?);
-        let (sizes, mut done_bytes, mut percent) = (sizes_for(all_bytes), 0, 0);
+        let (sizes, mut done_bytes, mut percent) = (self.sizes_for(all_bytes), 0, 0);
         let mut count = |bytes: u64| {
             done_bytes += bytes;
             if done_bytes * 100 >= (percent + 1) * all_bytes {

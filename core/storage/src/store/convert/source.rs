@@ -1,6 +1,14 @@
 //! The rows of an old store in key order: its runs, over its levels, over the table `rows` and the packed history.
 
-use std::{cell::Cell, collections::BTreeMap, iter};
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    iter,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 use types::GroupId;
@@ -8,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{blocks, rows};
 use crate::{
-    GroupState, RowMeta, StoreError,
+    DiskError, GroupState, RowMeta, StoreError,
     store::{
         boundary::NO_BOUNDARY,
         engine::{Engine, engine_error, guarded},
@@ -43,6 +51,8 @@ type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &StoredRow) -> Result<(), StoreEr
 /// The last checkpoint of an old store.
 pub(super) struct OldSource {
     pub states: BTreeMap<GroupId, GroupState>,
+    /// See [`super::OldStore::stop_when`].
+    pub is_stopped: Arc<AtomicBool>,
     /// `None` before format 4.
     runs: Option<RunReader>,
     /// The groups whose migration to runs is unfinished.
@@ -69,6 +79,7 @@ impl OldSource {
         let values = read.open_table(VALUES).map_err(engine_error)?;
         Ok(OldSource {
             states,
+            is_stopped: Arc::default(),
             runs,
             migrating: old.migrating,
             tables,
@@ -115,6 +126,9 @@ impl OldSource {
             let mut heads: Vec<Option<LayerRow>> =
                 layers.iter_mut().map(|layer| layer.next().transpose()).collect::<Result<_, _>>()?;
             while let Some((key, row)) = heads.iter().flatten().min_by_key(|head| &head.0).cloned() {
+                if self.is_stopped.load(Relaxed) {
+                    return Err(DiskError::Io("the conversion was stopped".into()).into());
+                }
                 for (head, layer) in heads.iter_mut().zip(&mut layers) {
                     if head.as_ref().is_some_and(|(own, _)| *own == key) {
                         *head = layer.next().transpose()?;
