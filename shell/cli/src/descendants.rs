@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, io, process::Command, time::Duration};
 
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getsid, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
 use sysinfo::{Process, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 use tokio::signal::unix::{self, SignalKind};
 
@@ -42,7 +42,6 @@ impl Descendants {
     /// Waits for the end of the command and of its descendants, and returns the command's status. A daemon, which has
     /// left this process's session, counts only `with_daemons`.
     pub async fn ended(&mut self, with_daemons: bool) -> WaitStatus {
-        let counts = |pid: &Pid| with_daemons || getsid(Some(*pid)).is_ok_and(|own| Ok(own) == getsid(None));
         loop {
             self.reap();
             let Some(status) = self.status else {
@@ -50,7 +49,7 @@ impl Descendants {
                 continue;
             };
             // The table can lack the new child of a process that has just ended, so any further end repeats the search.
-            if self.processes().iter().any(counts) {
+            if !self.processes(with_daemons).is_empty() {
                 let _ = tokio::time::timeout(LOOK_AGAIN_AFTER, self.child_signals.recv()).await;
             } else if !self.reap() {
                 self.guard.dismiss();
@@ -73,19 +72,26 @@ impl Descendants {
     }
 
     /// The descendants, parents first. Without the table of processes, only the command is known.
-    fn processes(&self) -> Vec<Pid> {
+    fn processes(&self, with_daemons: bool) -> Vec<Pid> {
+        let Some(table) = process_table(ProcessRefreshKind::nothing()) else {
+            return Vec::from_iter(self.status.is_none().then_some(self.command));
+        };
         let (own, guard) = (std::process::id(), self.guard.id());
         let is_child = |it: &Process| {
             it.parent().is_some_and(|parent| parent.as_u32() == own) && it.pid().as_u32() != guard
         };
-        process_table(ProcessRefreshKind::nothing())
-            .map(|table| with_descendants(&table, is_child))
-            .unwrap_or_else(|| Vec::from_iter(self.status.is_none().then_some(self.command)))
+        // A session whose leader is outside this namespace of process IDs has the ID 0, which rustix cannot return.
+        let session = |id: u32| table.process(sysinfo::Pid::from_u32(id)).and_then(Process::session_id);
+        let mut found = with_descendants(&table, is_child);
+        found.retain(|pid| {
+            with_daemons || session(pid.as_raw_nonzero().get().cast_unsigned()) == session(own)
+        });
+        found
     }
 
     /// Sends a signal to each descendant, parents first. A process that starts meanwhile can miss the signal.
     pub fn signal(&self, signal: Signal) {
-        for pid in self.processes() {
+        for pid in self.processes(true) {
             // The process may have ended by itself.
             let _ = kill_process(pid, signal);
         }
