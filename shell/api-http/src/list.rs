@@ -62,8 +62,8 @@ const DELIMITER: Parameter = Parameter::query(
 const SNAPSHOT: Parameter = Parameter::query(
     "snapshot",
     flag,
-    "Add the `position` to the page. A strong list's position is one instant for the whole range, so the later pages \
-     show no half transaction. With `false`, the instant covers only this page, and a cursor's position is ignored.",
+    "By default, a strong list's `position` is one instant for the whole range, so the later pages show no half \
+     transaction. With `false`, the instant covers only this page, and a cursor's position is ignored.",
 );
 
 const AT: Parameter = Parameter::query(
@@ -112,7 +112,6 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
     let digest = earlier_digest(&headers)?;
     let mut options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
-    let wants_position = query.has("snapshot") || query.has("at");
     let snapshot = query.has("snapshot").then(|| query.flag("snapshot")).transpose()?;
     let at = match positions::parameter(&mut query, "at")? {
         Some(_) if revision.is_some() => return Err(params::malformed("at", "given without revision")),
@@ -159,7 +158,7 @@ async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
         items: items.into_iter().map(with_expiry).collect(),
         folders: folders.into_iter().map(folder).collect(),
         next: next.map(|key| format!("{mark}{}{carried}", hex(&key))),
-        position: position.filter(|_| wants_position).map(|position| position.to_string()),
+        position: position.map(|position| position.to_string()),
         digest,
         receipt: receipt::in_body(&receipt),
     };

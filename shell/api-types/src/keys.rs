@@ -82,7 +82,7 @@ pub struct Page {
     /// The `cursor` of the next page; null on the last page.
     pub next: Option<String>,
     /// The revision of each shard that the page covers, as in `17,4,9`. Later pages take it as `at`, and a watch as
-    /// `after`. It needs the parameter `snapshot` or `at`. Leaderless and degraded pages have no position.
+    /// `after`. Leaderless and degraded pages have no position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
     /// Digest of the keys and revisions of this page and the earlier pages, for a compare with the target `digest`. It

@@ -102,7 +102,7 @@ def positions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         page = cluster.admin("GET", f"{BANK}/keys?prefix=tree/&delimiter=/&snapshot=false")
         assert [each["prefix"] for each in page["folders"]] == ["tree/0/", "tree/1/", "tree/2/"], page
         assert page["position"] == listed(cluster)["position"]
-        assert list(cluster.admin("GET", f"{BANK}/keys?prefix=tree/")) == ["items", "next", "receipt"]
+        assert list(cluster.admin("GET", f"{BANK}/keys?prefix=tree/")) == ["items", "next", "position", "receipt"]
 
         refused(cluster, "GET watch?prefix=account-&from_revision=1", 400, "after=")
         refused(cluster, "GET keys?revision=1", 400, "position")
