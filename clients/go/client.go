@@ -13,8 +13,6 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"errors"
-	"fmt"
-	"maps"
 	"net"
 	"net/http"
 	"strings"
@@ -135,14 +133,6 @@ func (c *Client) CreateKeyspace(ctx context.Context, name string, contract Contr
 	ctx, cancel := withDefaultTimeout(ctx, c.timeout)
 	defer cancel()
 	keyspace := c.Keyspace(name)
-	if _, hasHash := contract["hash"]; !hasHash && fmt.Sprint(contract["placement"]) == "balanced" {
-		slotted := maps.Clone(contract)
-		slotted["hash"] = "slots"
-		// The keyspace may exist with the other hash, or its settings may exclude slots.
-		if created, err := c.CreateKeyspace(ctx, name, slotted); !hasCode(err, ErrConflict, ErrInvalidArgument) {
-			return created, err
-		}
-	}
 	var wire struct {
 		Contract struct {
 			KeyTTLSeconds int64 `json:"idempotency_ttl_s"`

@@ -98,21 +98,10 @@ export class Client {
   async createKeyspace(name: string, contract: Contract = {}, options?: CallOptions): Promise<Keyspace> {
     checkObject('a contract', contract);
     const channel = new Channel(this.#transport, name);
-    const deadline = performance.now() + (options?.timeoutMs ?? this.#transport.timeoutMs);
-    const create = async (settings: Contract, options?: CallOptions) => {
-      const request = { method: 'PUT', path: '', kind: 'idempotent', body: writeJson(settings) } as const;
-      const { json } = await channel.send<{ contract?: { idempotency_ttl_s?: number } }>(request, options);
-      const ttlS = json.contract?.idempotency_ttl_s;
-      if (ttlS) this.#transport.keyTtlMs.set(name, ttlS * 1000);
-    };
-    const addsHash = contract.placement === 'balanced' && contract.hash === undefined;
-    try {
-      await create(addsHash ? { ...contract, hash: 'slots' } : contract, options);
-    } catch (error) {
-      // The keyspace may exist with the other hash, or its settings may exclude slots.
-      if (!addsHash || !hasCode(error, 'CONFLICT', 'INVALID_ARGUMENT') || !error.problem.status) throw error;
-      await create(contract, { ...options, timeoutMs: Math.max(0, deadline - performance.now()) });
-    }
+    const request = { method: 'PUT', path: '', kind: 'idempotent', body: writeJson(contract) } as const;
+    const { json } = await channel.send<{ contract?: { idempotency_ttl_s?: number } }>(request, options);
+    const ttlS = json.contract?.idempotency_ttl_s;
+    if (ttlS) this.#transport.keyTtlMs.set(name, ttlS * 1000);
     return new Keyspace(channel);
   }
 

@@ -4,6 +4,9 @@ mod check;
 pub(crate) mod passes;
 mod reshard;
 
+use std::collections::BTreeSet;
+
+use access::Need;
 use axum::{
     body::Body,
     http::{HeaderMap, Method, StatusCode, Uri},
@@ -17,13 +20,16 @@ use quorate_api::keyspaces::{
 use tokio::time::Instant;
 use types::{
     Contract, ErrorCode, Receipt,
-    contract::{Changes, KeyHash, check_name},
+    contract::{Ack, Changes, KeyHash, check_name},
 };
 
 use super::{HttpProblem, RequestState, body, conditions, options, params, path, receipt};
-use crate::route::{
-    Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
-    parameters::{DEADLINE, IF_MATCH, KEYSPACE, READ, SESSION},
+use crate::{
+    nodes::unchecked_view,
+    route::{
+        Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+        parameters::{DEADLINE, IF_MATCH, KEYSPACE, READ, SESSION},
+    },
 };
 
 const READ_OF_CATALOG: Parameter = READ
@@ -114,6 +120,9 @@ async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Respo
 /// Largest contract in bytes of JSON; a contract has a few short fields.
 const CONTRACT_BYTES_MAX: usize = 64 * 1024;
 
+/// The hash of a new balanced keyspace whose request names none. In a stored contract, no hash means `xxh3`.
+const BALANCED_HASH: KeyHash = KeyHash::Slots;
+
 /// `PUT /v1/keyspaces/{keyspace}`.
 async fn create(
     state: RequestState,
@@ -127,21 +136,33 @@ async fn create(
     let bytes = body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes;
     let contract = if bytes.is_empty() { Contract::default() } else { parse(&bytes)? };
     let time_left = || deadline.saturating_duration_since(Instant::now());
-    let op = match conditions::of_contract(&headers)? {
-        None => CatalogOp::Create(contract),
-        Some(version) => CatalogOp::Alter { to: ContractChange::Whole(contract), version },
-    };
-    // A repeated creation of a balanced keyspace without `hash` keeps the stored hash.
-    let takes_any_hash = matches!(op, CatalogOp::Create(_))
-        && contract.is_placed()
-        && serde_json::from_slice::<serde_json::Value>(&bytes).is_ok_and(|named| named["hash"].is_null());
-    let (answer, receipt) = match ask(&state, name.clone(), op, time_left()).await {
-        Err(problem) if takes_any_hash && problem.code() == ErrorCode::Conflict => {
-            let op = CatalogOp::Create(Contract { hash: KeyHash::Slots, ..contract });
-            ask(&state, name, op, time_left()).await?
+    let condition = conditions::of_contract(&headers)?;
+    if condition.is_some() && contract.ack == Ack::All {
+        refuse_silent_replicas(&state, &name, time_left()).await?;
+    }
+    let op = |hash| match condition {
+        None => CatalogOp::Create(Contract { hash, ..contract }),
+        Some(version) => {
+            CatalogOp::Alter { to: ContractChange::Whole(Contract { hash, ..contract }), version }
         }
-        answered => answered?,
     };
+    let lacks_hash = contract.is_placed()
+        && serde_json::from_slice::<serde_json::Value>(&bytes).is_ok_and(|named| named["hash"].is_null());
+    let hash = match lacks_hash {
+        true => state.node()?.contract(&name).map(|stored| stored.hash),
+        false => Some(contract.hash),
+    };
+    let mut answered = ask(&state, name.clone(), op(hash.unwrap_or(BALANCED_HASH)), time_left()).await;
+    let is_refusal =
+        |problem: &HttpProblem| matches!(problem.code(), ErrorCode::Conflict | ErrorCode::InvalidArgument);
+    if hash.is_none() && answered.as_ref().is_err_and(is_refusal) {
+        // The keyspace may exist with the other hash, although this node has not learned of it yet.
+        let other = ask(&state, name, op(KeyHash::Xxh3), time_left()).await;
+        if !other.as_ref().is_err_and(is_refusal) {
+            answered = other;
+        }
+    }
+    let (answer, receipt) = answered?;
     let (keyspace, created) = match answer {
         CatalogAnswer::Created { keyspace, created } => (keyspace, created),
         CatalogAnswer::Altered { keyspace, .. } => (keyspace, false),
@@ -166,13 +187,43 @@ async fn alter(
     let version = conditions::of_contract(&headers)?.flatten();
     let bytes = body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes;
     let changes = parse_changes(&bytes)?;
-    let time_limit = deadline.saturating_duration_since(Instant::now());
+    let time_left = || deadline.saturating_duration_since(Instant::now());
+    if changes.apply(Contract::default()).ack == Ack::All {
+        refuse_silent_replicas(&state, &name, time_left()).await?;
+    }
     let op = CatalogOp::Alter { to: ContractChange::But(changes), version };
-    let (answer, receipt) = ask(&state, name, op, time_limit).await?;
+    let (answer, receipt) = ask(&state, name, op, time_left()).await?;
     let CatalogAnswer::Altered { keyspace, changes } = answer else { return Err(unexpected().into()) };
     let body =
         KeyspaceAltered { keyspace: described(keyspace), changes, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
+}
+
+/// Refuses a change to `ack = all` after which the keyspace's writes would wait for a silent replica.
+async fn refuse_silent_replicas(
+    state: &RequestState,
+    name: &str,
+    time_limit: std::time::Duration,
+) -> Result<(), HttpProblem> {
+    // Other callers learn nothing of the replicas: the change itself refuses them.
+    if !state.node()?.may(&Need::Admin(name.into())) {
+        return Ok(());
+    }
+    let facts = unchecked_view(state, time_limit).await?.facts;
+    let shards = facts.shards.iter().filter(|shard| shard.keyspace == name && shard.contract.ack != Ack::All);
+    let replicas = shards.flat_map(|shard| shard.current.iter().copied());
+    let silent = BTreeSet::from_iter(replicas.filter(|node| !facts.reachable.contains(node)));
+    if silent.is_empty() {
+        return Ok(());
+    }
+    let nodes = if silent.len() == 1 { "node" } else { "nodes" };
+    let numbers = Vec::from_iter(silent.iter().map(|node| node.0.to_string())).join(", ");
+    let problem = types::Problem::not_applied(
+        ErrorCode::Conflict,
+        format!("with ack = all, the writes of keyspace {name} would wait for the silent {nodes} {numbers}"),
+        "first repair or remove the nodes, which `quorate status` shows",
+    );
+    Err(HttpProblem::from(problem).with_status(StatusCode::CONFLICT))
 }
 
 /// `DELETE /v1/keyspaces/{keyspace}`.

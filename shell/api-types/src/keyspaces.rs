@@ -84,7 +84,8 @@ pub struct Contract {
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = u64::MAX), extend("nullable" = true))]
     pub disk_quota_bytes: Option<Option<u64>>,
-    /// The hash that maps keys to shards. A response omits `xxh3`.
+    /// The hash that maps keys to shards. By default, a new balanced keyspace gets `slots`, and any other `xxh3`. A
+    /// response omits `xxh3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hash: Option<String>,
     /// The nodes that keep each Raft shard: all voters, or as many nodes as `replicas` says, balanced over the cluster.

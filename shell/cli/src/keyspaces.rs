@@ -13,7 +13,7 @@ use quorate::{
     api::keyspaces::{KeyspaceCreated, Keyspaces},
     wire::AttemptError,
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use survey::plan::Cluster;
 use types::{
@@ -70,7 +70,7 @@ async fn create(args: &Create, json: bool) -> Result<(), Failure> {
     // The client checks the contract too, so that typing errors are found without a cluster.
     parse_flags::<Contract>(args.fields.json())?;
     let client = args.connection.client()?;
-    let answer = put(client.keyspace(&args.name).create_keyspace(&args.fields.json())).await?;
+    let answer = put(client.keyspace(&args.name).put_contract(&args.fields.json())).await?;
     if json {
         say!("{}", String::from_utf8_lossy(answer.body()));
     } else if answer.created {
@@ -168,9 +168,6 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
         );
     }
     let client = args.connection.client()?;
-    if given["ack"] == "all" {
-        refuse_silent_replicas(&client, &args.name).await?;
-    }
     let found = change(client.keyspace(&args.name).alter(&given), args.if_version).await?;
     if json {
         say!("{}", found.json());
@@ -188,24 +185,6 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
         );
     }
     Ok(())
-}
-
-/// Fails if every write with `ack = all` would wait for a silent replica.
-async fn refuse_silent_replicas(client: &quorate::Client, name: &str) -> Result<(), Failure> {
-    // A user may have the right to alter but not to see the replicas.
-    let Ok(listed) = client.nodes().with_shards().read(Read::Eventual).await else { return Ok(()) };
-    let shards = Vec::from_iter(listed.shards.iter().filter(|shard| shard.keyspace == name));
-    let silent = listed.nodes.iter().filter(|node| !node.reachable).map(|node| node.node);
-    let silent =
-        Vec::from_iter(silent.filter(|node| shards.iter().any(|shard| shard.current.contains(node))));
-    if silent.is_empty() {
-        return Ok(());
-    }
-    let message = format!(
-        "with ack = all, the writes of keyspace {name} would wait for the silent {}; nothing was changed",
-        words::nodes(&silent)
-    );
-    Err(Failure::error(message).next("first repair or remove the nodes, which `quorate status` shows"))
 }
 
 async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
@@ -295,7 +274,7 @@ impl Difference {
                 .map_or(*contract, |present| contract.with_placement_of(present, nodes))
                 .resolved(nodes);
             if file.without_hash.contains(name) {
-                // A converted keyspace has kept its hash.
+                // The plan shows the nodes' default. A converted keyspace has kept its hash.
                 wanted.hash = present.map_or(KeyHash::Slots, |present| present.hash);
             }
             match existing.get(name.as_str()) {
@@ -464,7 +443,7 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         Failure { message, ..failure }
     };
     for (name, contract) in &difference.create {
-        put(client.keyspace(name).put_contract(contract))
+        put(client.keyspace(name).put_contract(&with_hash(contract, contract.hash)))
             .await
             .map_err(|failure| failed(name, done, failure))?;
         done += 1;
@@ -473,7 +452,8 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         }
     }
     for (name, version, contract, _) in &difference.alter {
-        let altered = change(client.keyspace(name).put_contract(contract), Some(*version)).await;
+        let contract = with_hash(contract, contract.known.hash);
+        let altered = change(client.keyspace(name).put_contract(&contract), Some(*version)).await;
         altered.map_err(|failure| failed(name, done, failure))?;
         done += 1;
         if !json {
@@ -481,6 +461,11 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// A contract's JSON omits `xxh3`, which is not the default of every request.
+fn with_hash(contract: &impl Serialize, hash: KeyHash) -> Value {
+    with_fields(json!(contract), [("hash", json!(hash.name()))])
 }
 
 /// Parses the flags of a contract. Unlike a response, they must have only known values.

@@ -194,7 +194,7 @@ impl Client {
     ) -> Result<Created, Error> {
         let fields = contract.into_iter().map(|(field, value)| (field.into(), value.into()));
         let contract = serde_json::Value::Object(fields.collect());
-        let outgoing = self.keyspace(name).create_keyspace(&contract).outgoing;
+        let outgoing = self.keyspace(name).put_contract(&contract).outgoing;
         WriteCall::new(self.clone(), outgoing, answers::json).repeatable().await
     }
 

@@ -36,14 +36,11 @@ impl Client {
         began: Duration,
         error: Error,
     ) -> Result<Outgoing, Error> {
-        if outgoing.is_key_automatic && error.is_key_refused() && error.applied() == Applied::NotApplied {
-            // No attempt was applied. Without a key, the write is repeated only after attempts without an effect.
-            outgoing.idempotency_key = None;
-        } else if let (Code::Conflict, Some(body)) = (error.code(), outgoing.body_after_conflict.take()) {
-            outgoing.body = body;
-        } else {
+        if !(outgoing.is_key_automatic && error.is_key_refused() && error.applied() == Applied::NotApplied) {
             return Err(error);
         }
+        // No attempt was applied. Without a key, the write is repeated only after attempts without an effect.
+        outgoing.idempotency_key = None;
         let deadline = outgoing.deadline.unwrap_or(self.settings().deadline);
         outgoing.deadline = Some(deadline.saturating_sub(self.now() - began).max(ATTEMPT_MIN));
         Ok(outgoing)

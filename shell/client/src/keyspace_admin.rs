@@ -108,20 +108,6 @@ impl Keyspace {
         self.client.administer(self.of_contract(Class::Write, Method::PUT).json(contract))
     }
 
-    /// Like [`Keyspace::put_contract`], but a new balanced keyspace gets `hash = slots` unless the contract names a hash.
-    /// Clients then send each request to its shard's leader.
-    pub fn create_keyspace(&self, contract: &impl Serialize) -> WriteCall<KeyspaceCreated> {
-        let mut contract = serde_json::json!(contract);
-        let mut call = self.put_contract(&contract);
-        if contract["placement"] == "balanced" && contract["hash"].is_null() {
-            contract["hash"] = "slots".into();
-            // An existing keyspace may have the server's default hash.
-            let given = std::mem::replace(&mut call.outgoing.body, contract.to_string().into());
-            call.outgoing.body_after_conflict = Some(given);
-        }
-        call
-    }
-
     /// Changes the fields of the contract that `changes` has as a JSON object. A null unsets its field.
     pub fn alter(&self, changes: &impl Serialize) -> WriteCall<KeyspaceAltered> {
         self.client.administer(self.of_contract(Class::Write, Method::PATCH).json(changes))

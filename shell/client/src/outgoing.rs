@@ -53,8 +53,6 @@ pub(crate) struct Outgoing {
     pub query: Vec<(&'static str, String)>,
     pub headers: Vec<(HeaderName, HeaderValue)>,
     pub body: Bytes,
-    /// The body of a second request after a conflict.
-    pub body_after_conflict: Option<Bytes>,
     /// Time after which no first attempt is sent, since its response could miss the deadline.
     pub queued_max: Option<Duration>,
     pub deadline: Option<Duration>,
@@ -86,7 +84,6 @@ impl Outgoing {
             query: Vec::new(),
             headers: Vec::new(),
             body: Bytes::new(),
-            body_after_conflict: None,
             queued_max: None,
             deadline: None,
             patience: None,

@@ -199,7 +199,14 @@ def balanced_keyspaces(cluster: Cluster) -> None:
     assert must(cluster, "PUT", "placed", contract)["contract"]["hash"] == "slots"
     for other in ({"hash": "xxh3"}, {"shards": 2}):
         assert send(cluster, "PUT", "placed", contract | other).status == 409
-    assert "hash" not in must(cluster, "PUT", "unnamed", contract)["contract"]
+    for name, named, stored in ("unnamed", {}, "slots"), ("named", {"hash": "xxh3"}, None):
+        assert must(cluster, "PUT", name, contract | named)["contract"].get("hash") == stored
+        assert must(cluster, "PUT", name, contract)["contract"].get("hash") == stored
+        assert must(cluster, "PUT", name, contract, If_Match="*")["contract"].get("hash") == stored
+    # A restore creates a keyspace with the contract of its plan, which must name the backup's hash.
+    saved = {"name": "restored", "contract": json.dumps(contract), "nodes": 3, "shards": 3, "streams": {}}
+    plan = cluster.http(cluster.root, "POST", "/v1/restore/check?backup=ab", {"keyspaces": [saved]}).json()
+    assert plan["keyspaces"][0]["contract"]["hash"] == "xxh3", plan
 
 
 def positions(token: str) -> dict[str, str]:

@@ -68,7 +68,7 @@ def stopped_shards(options: argparse.Namespace, folder: str, _dice: Random) -> s
         health = json.loads(ran.stdout)["health"]
         assert (ran.returncode, health["state"], health["failures_tolerated"]) == (5, "outage", None), ran
         ran = cluster.run("keyspace", "alter", "orders", "--ack=all")
-        assert ran.returncode == 1 and "wait for the silent nodes 3" in ran.stderr, ran
+        assert ran.returncode == 4 and "wait for the silent nodes 3" in ran.stderr, ran
 
         cluster.kill(survivor)
         cluster.start(survivor)

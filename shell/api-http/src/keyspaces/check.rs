@@ -17,7 +17,7 @@ use types::{
     contract::{FIELDS, Read, check_name},
 };
 
-use super::{CONTRACT_BYTES_MAX, explained, parse_changes, settings};
+use super::{BALANCED_HASH, CONTRACT_BYTES_MAX, explained, parse_changes, settings};
 use crate::{
     HttpProblem, RequestState, body, params,
     route::{
@@ -74,7 +74,10 @@ async fn check(
     let topology = node.show_nodes(true, time_left()).await?.0.topology;
 
     let before = existing.unwrap_or_default();
-    let wanted = changes.apply(before);
+    let mut wanted = changes.apply(before);
+    if existing.is_none() && wanted.is_placed() {
+        wanted = changes.apply(Contract { hash: BALANCED_HASH, ..before });
+    }
     let nodes = topology.size_for(&wanted);
     let resolved = wanted.resolved(nodes);
     let refusal = bad_name

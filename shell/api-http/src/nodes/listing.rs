@@ -35,7 +35,11 @@ pub(crate) async fn known(state: &RequestState, time_limit: Duration) -> Result<
     nodes(state, &unchecked_view(state, time_limit).await?)
 }
 
-async fn unchecked_view(state: &RequestState, time_limit: Duration) -> Result<TopologyAnswer, Problem> {
+/// Like [`own_view`], for a caller whose permission is checked already.
+pub(crate) async fn unchecked_view(
+    state: &RequestState,
+    time_limit: Duration,
+) -> Result<TopologyAnswer, Problem> {
     let active = members(state)?.list().into_iter().filter(|member| member.state == Participation::Active);
     let reachable: BTreeSet<NodeId> = active.map(|member| member.node).collect();
     let node = state.node()?;

@@ -37,7 +37,7 @@ use crate::route::{
     parameters::{DEADLINE, READ, flag, number},
 };
 
-pub(crate) use listing::{data_nodes, known};
+pub(crate) use listing::{data_nodes, known, unchecked_view};
 
 /// Largest document, in bytes. It has room for five addresses with every character escaped.
 const DOCUMENT_BYTES_MAX: usize = 16 * 1024;

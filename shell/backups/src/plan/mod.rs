@@ -103,8 +103,14 @@ impl ClusterFacts {
         if replaces || !has_contract {
             self.check_protections(saved).and_then(|()| self.admit(name, contract)).map_err(unchanged)?;
         }
-        let settings =
-            |contract| serde_json::from_value(json!(contract)).expect("both types have the same JSON");
+        let settings = |contract: Contract| {
+            let mut fields = json!(contract);
+            if contract.is_placed() {
+                // The JSON omits `xxh3`, but a balanced keyspace that is created without a hash gets `slots`.
+                fields["hash"] = contract.hash.name().into();
+            }
+            serde_json::from_value(fields).expect("both types have the same JSON")
+        };
         let fixed = old.and_then(|old| old.refuses_change(&altered.resolved(self.voters)));
         let mut plan = KeyspacePreparation {
             contract: settings(contract),

@@ -16,7 +16,7 @@ import httpx
 from .._breaker import BreakerPolicy
 from .._cleanup import LEAVE_S
 from .._credentials import CredentialFiles, Credentials
-from .._errors import ConflictError, Problem, QuorateError, flag, invalid
+from .._errors import Problem, QuorateError, flag, invalid
 from .._fallback import fallback
 from .._key_life import AUTOMATIC_TTL_S, CHOSEN_TTL_S, KeyLife
 from .._leaderless import LeaderlessKeyspaces
@@ -184,7 +184,6 @@ class Client:
         If the keyspace exists with an equal contract, the call succeeds with `created` False. With another contract
         it is a conflict. A new balanced keyspace gets `hash = slots`, unless the contract names a hash.
         """
-        fields, deadline, left_s = dict(contract or {}), self.deadline(None), None
         path = f"/v1/keyspaces/{segment(name)}"
 
         def created(answer: Answer) -> KeyspaceInfo:
@@ -192,13 +191,8 @@ class Client:
             self._key_ttl_s[segment(name)] = info.contract["idempotency_ttl_s"]
             return info
 
-        request = Request("PUT", path, created, body=as_json(fields), changes=True, repeatable=True)
-        if fields.get("placement") == "balanced" and "hash" not in fields:
-            # An existing keyspace may have the server's default hash.
-            with contextlib.suppress(ConflictError):
-                return self.call(replace(request, body=as_json({**fields, "hash": "slots"})))
-            left_s = deadline.for_next_request()
-        return self.call(request, deadline_s=left_s)
+        request = Request("PUT", path, created, body=as_json(dict(contract or {})), changes=True, repeatable=True)
+        return self.call(request)
 
     def turns(self, keyspace: str) -> Turns:
         """Returns the state that the running transaction functions of a keyspace share."""

@@ -119,7 +119,7 @@ export async function editContract(existing) {
     const set = (/** @type {Contract[string]} */ value) => {
       draft[id] = value;
       if (existing || id !== 'placement' || value !== 'balanced') return update();
-      // The command line has the same default.
+      // The form shows the nodes' default.
       draft.hash = 'slots';
       build();
       return more.children[Object.keys(FIELDS).indexOf(id) - MAIN_FIELDS.length].querySelector('select')?.focus();
