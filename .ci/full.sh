@@ -295,12 +295,6 @@ step_real_swarm() {
     chaos_swarm --seeds 10
 }
 
-step swarm_finds works 120 "the swarm on real processes finds the known faults of release 0.5.0" \
-    release releases kafka-libraries
-step_swarm_finds() {
-    process_in_venv failures/swarm_finds --old target/releases/quorate-6f5165ea
-}
-
 step console works 30 "all tests of the console and the lab's page, in Chromium" \
     release markdown "${browser[@]}" faketime
 step_console() {

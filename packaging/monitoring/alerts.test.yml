@@ -181,6 +181,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'quorate_placer_obstacles{instance="a", cause="no_quorum"}', values: 0 1x16 }
+      - { series: 'quorate_shards_stopped{instance="a", keyspace="orders"}', values: 0 1x16 }
       - { series: 'quorate_placer_obstacles{instance="a", cause="full_target"}', values: 1x17 }
       - { series: 'quorate_placer_obstacles{instance="a", cause="held"}', values: 1x17 }
       - { series: 'quorate_placer_held{instance="a"}', values: 1x241 }
@@ -208,7 +209,6 @@ tests:
     interval: 1m
     input_series:
       - { series: 'quorate_shards_stopped{instance="a", keyspace="orders"}', values: 24x6 }
-      - { series: 'quorate_placer_obstacles{instance="a", cause="no_quorum"}', values: 1x6 }
       - { series: 'quorate_shards_stopped{instance="b", keyspace="orders"}', values: 0x3 4x2 }
     alert_rule_test:
       - { alertname: QuorateShardsStopped, eval_time: 3m }

@@ -126,9 +126,8 @@ groups:
           summary: "a change of the nodes waits for node {{ $labels.peer }}: {{ $labels.reason }}"
 
       - alert: QuorateShardsStopped
-        # A node that is cut off sees all shards as stopped. Release 0.4.0 has only the placer's metric.
-        expr: |
-          (sum(min by (keyspace) (quorate_shards_stopped)) or max(quorate_placer_obstacles{cause="no_quorum"})) > 0
+        # A node that is cut off sees all shards as stopped.
+        expr: sum(min by (keyspace) (quorate_shards_stopped)) > 0
         for: 1m
         labels: { severity: critical }
         annotations:

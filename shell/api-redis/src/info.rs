@@ -6,7 +6,7 @@ use access::{Action, Kind, Need};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use node::NodeStatus;
-use redis::{ARGUMENT_BYTES_MAX, Answer, EventClasses, Failure, Reply, glob};
+use redis::{Answer, EventClasses, Failure, Reply, glob};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 use types::{contract::Replication, limits::REDIS_VALUE_BYTES_MAX};
 
@@ -86,8 +86,6 @@ pub(super) async fn config(api: &RedisApi, arguments: &[Bytes]) -> Answer {
             let is = |name: &str| pair[0].eq_ignore_ascii_case(name.as_bytes());
             is(EVENTS)
                 || LAYOUTS.iter().any(|(name, _)| is(name))
-                // The value that release 0.6.0 reports and accepts.
-                || is(BULK_BYTES) && pair[1] == ARGUMENT_BYTES_MAX.to_string()
                 || known.iter().any(|(name, value)| is(name) && pair[1] == value)
         };
         if given.as_chunks::<2>().0.iter().all(is_so) {

@@ -119,8 +119,7 @@ async fn stream(
         }));
         drop((view, place));
         if let Err(ExportError::Failed(Problem { message, .. })) = exported {
-            // Log filters of earlier releases name this target.
-            tracing::warn!(target: "api_http::backup", keyspace, shard, problem = message, "a backup was not sent completely");
+            tracing::warn!(keyspace, shard, problem = message, "a backup was not sent completely");
             // A client that has disconnected needs no error.
             let _ = send(Ok(Section::of(Kind::Abort, &Abort { reason: message }).encode().into()));
         }

@@ -22,7 +22,7 @@ pub mod v3electionpb {
 pub const KEYSPACE_METADATA: &str = "quorate-keyspace";
 
 /// Beginning of the value of a put without a key, by which a migration uses its list of copies. A verb, a space and an
-/// argument follow, and the result is the previous value. etcd and older nodes refuse such a put.
+/// argument follow, and the result is the previous value. etcd refuses such a put.
 pub const COPIES_REQUEST: &[u8] = b"QUORATE COPIES ";
 
 /// Every method: its path, and which sides stream (`unary`, `client_stream`, `server_stream`, `bidi_stream`).

@@ -101,7 +101,7 @@ impl Walk {
 fn no_checkpoint_at(holders: &[NodeId]) -> Status {
     let holders = Vec::from_iter(holders.iter().map(NodeId::to_string)).join(", ");
     Status::failed_precondition(format!(
-        "quorate: no other node provided a checkpoint in time; they may run an earlier release. \
+        "quorate: no other node provided a checkpoint in time. \
          Take the snapshot at a node with a replica: {holders}"
     ))
 }

@@ -41,8 +41,7 @@ struct Update {
     /// Update 0 replaces all earlier numbers of its sender.
     number: u64,
     counts: Vec<(Subscription, u32)>,
-    /// The identities of the cluster port's clients, for those of these subscriptions that events can match. Release
-    /// 0.4.0 ignores the field.
+    /// The identities of the cluster port's clients, for those of these subscriptions that events can match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     identities: Vec<(Subscription, BTreeSet<u64>)>,
 }

@@ -197,8 +197,7 @@ mod tests {
             let mut sent = SentTallies { run, tallies: BTreeMap::new() };
             channels.receive(&mut received, PEER, &sent.count(on("a")));
         }
-        channels.receive(&mut received, NodeId(3), &on("a"));
-        assert_eq!(taken(&subscriber), Some(3), "a node of release 0.6.0 has no tallies");
+        assert_eq!(taken(&subscriber), Some(2));
         let mut sent = SentTallies { run: 3, tallies: BTreeMap::new() };
         sent.count(on("a"));
         channels.receive(&mut received, PEER, &sent.report());

@@ -156,7 +156,7 @@ pub struct Restore {
     /// Spread the keys of --keyspace over this many shards [default: as in the backup]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(SHARDS_MAX)))]
     pub shards: Option<u32>,
-    /// Select the shard of each key with this hash [default: as in the backup, but slots if `default` had one shard]
+    /// Select the shard of each key with this hash [default: slots after one shard, otherwise as in the backup]
     #[arg(long, value_parser = key_hash())]
     pub hash: Option<KeyHash>,
     /// With --shards or --hash: omit these kinds of data. The last three cannot move

@@ -147,7 +147,7 @@ struct GroupView<'a> {
     leads: bool,
     leader: Option<u64>,
     replicas: &'a [ReplicaStatus],
-    /// The sets of voters, of each of which a quorum needs a majority. Earlier releases name none.
+    /// The sets of voters, of each of which a quorum needs a majority. A node's summary names none.
     voters: [&'a [u64]; 2],
 }
 

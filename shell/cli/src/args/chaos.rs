@@ -135,7 +135,7 @@ pub struct ChaosSwarm {
     /// Print each fault and command on standard error
     #[arg(long)]
     pub steps: bool,
-    /// Test the nodes and commands of this program instead of the running one: quorate 0.5.0 or later
+    /// Test the nodes and commands of this program instead of the running one: quorate 0.7.0 or later
     #[arg(long, value_name = "PATH")]
     pub server: Option<PathBuf>,
     /// A Python with the package confluent-kafka, for the Kafka clients [default: python3]

@@ -196,7 +196,7 @@ impl<'a> Observation<'a> {
             phases.total_us() == 0 && problem.is_some_and(|problem| problem.code == ErrorCode::NoQuorum);
         phases.add_us(if lacks_majority { Phase::Leader } else { Phase::Admission }, self.admission_us);
         if self.may_wait {
-            // A leader that has not responded, or is of an older release, has not reported its part of the wait.
+            // A leader that has not responded has not reported its part of the wait.
             let awaited = if self.counts_copies { Phase::Quorum } else { Phase::Forward };
             phases.0[awaited as usize] = 0;
         }

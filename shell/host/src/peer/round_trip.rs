@@ -1,6 +1,5 @@
 //! Round-trip times to a peer, measured with the heartbeats that nodes exchange every second. Each heartbeat has
-//! its sender's time, the last such time received from the other node, and how long ago that was. A peer of an
-//! older version sends none of them.
+//! its sender's time, the last such time received from the other node, and how long ago that was.
 
 use std::{
     mem,

@@ -103,8 +103,7 @@ pub struct Event {
     /// For each of the keyspaces, a bit for each affected shard. Release 0.4.0 records none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) shard_bits: Vec<u64>,
-    /// Whether [`Kind::Paused`] stands for a slow link, and [`Kind::Heard`] for its end. Release 0.4.0 would take a new
-    /// kind for damage.
+    /// Whether [`Kind::Paused`] stands for a slow link, and [`Kind::Heard`] for its end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_link: bool,
 }

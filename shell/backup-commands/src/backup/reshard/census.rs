@@ -2,7 +2,6 @@
 
 use backup::{Contents, Kind, LocatedSection, ShardContent};
 use cli_support::{failure::Failure, provisional::words::counted};
-use gateway::KEYSPACE_DEFAULT;
 use keyspace::reshard::{Census, DroppedData, Pass};
 use types::{
     Contract,
@@ -29,8 +28,6 @@ pub struct WantedShards<'a> {
     pub name: &'a str,
     pub shards: Option<u32>,
     pub hash: Option<KeyHash>,
-    /// Whether a keyspace with one shard gets the hash that Redis Cluster needs, unless `hash` is given.
-    pub keeps_slots: bool,
     pub drop: &'a [Unmovable],
 }
 
@@ -45,15 +42,15 @@ impl<'a> WantedShards<'a> {
             Failure::usage("--shards and --hash apply to one keyspace").next("name it with --keyspace")
         })?;
         let name = args.name.as_deref().unwrap_or(saved_name);
-        // Scripts for release 0.4.0 expect the backup's hash under every other name.
-        Ok(Some(WantedShards { saved_name, name, shards, hash, keeps_slots: name == KEYSPACE_DEFAULT, drop }))
+        Ok(Some(WantedShards { saved_name, name, shards, hash, drop }))
     }
 
     /// The contract after the move.
     pub fn contract(&self, saved: Contract) -> Contract {
         let shards = self.shards.unwrap_or(saved.shards);
         let is_split = saved.shards == 1 && shards > 1 && saved.replication == Replication::Raft;
-        let kept = if self.keeps_slots && is_split { KeyHash::Slots } else { saved.hash };
+        // Redis Cluster needs one shard or slots.
+        let kept = if is_split { KeyHash::Slots } else { saved.hash };
         Contract { shards, hash: self.hash.unwrap_or(kept), ..saved }
     }
 }

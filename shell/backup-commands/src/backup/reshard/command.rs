@@ -42,14 +42,8 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
     let survey = NodeSurvey::of(&client, name).await?;
     let client = over(&client, &survey.endpoints);
     let old = selected(keyspaces(&client, false).await?.0, Some(name))?[0].contract;
-    let wanted = WantedShards {
-        saved_name: name,
-        name,
-        shards: args.shards,
-        hash: args.hash,
-        keeps_slots: true,
-        drop: &args.drop,
-    };
+    let wanted =
+        WantedShards { saved_name: name, name, shards: args.shards, hash: args.hash, drop: &args.drop };
     let new = wanted.contract(old);
     if new == old || new.shards == 1 && old.shards == 1 {
         if let Some(running) = &survey.running {
