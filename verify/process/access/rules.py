@@ -84,6 +84,15 @@ def changes(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert cluster.etcd(cluster.root, "auth/role/revoke", {"role": "readers", **ALL_KEYS}).status == 200
         grants = cluster.admin("GET", "/v1/roles/readers")["grants"]
         assert {grant["kind"] for grant in grants} == {"streams", "groups", "transactions"}, grants
+
+        # A declared group holds back the stream's retention, so a reader's take must not declare one.
+        reader = cluster.add_user("reader", [{"action": "read", "keyspace": "default"}])
+        log, work = "/v1/keyspaces/default/streams/log", "/v1/keyspaces/default/groups/try/work"
+        cluster.admin("PUT", log)
+        assert cluster.http(reader, "POST", work, {"streams": ["log"], "max": 1}).status == 403
+        assert cluster.admin("GET", log)["contract"]["groups"] == []
+        cluster.admin("PATCH", log, {"groups": ["try"]})
+        assert cluster.http(reader, "POST", work, {"streams": ["log"], "max": 1}).status == 200
     return "a new password keeps SCRAM at every API, and a revocation of keys keeps the streams"
 
 
