@@ -43,6 +43,12 @@ const OWN_HEADERS: [&str; 14] = [
     "timeout-ms",
 ];
 
+/// The pieces of a long session token have numbered headers.
+fn is_own_header(name: &str) -> bool {
+    OWN_HEADERS.contains(&name)
+        || name.strip_prefix("session-").is_some_and(|piece| piece.parse::<u32>().is_ok())
+}
+
 /// Refuses an idempotency key that the route declares, in a form of the request that cannot honour the key.
 pub(crate) fn refuse_idempotency_key(
     headers: &HeaderMap,
@@ -60,7 +66,7 @@ pub(super) fn checked_handler(route: &Route) -> AnyHandler {
     let handler = guarded_handler(route);
     AnyHandler::of(move |request| {
         let is_unknown = |name: &&HeaderName| {
-            name.as_str().strip_prefix("quorate-").is_some_and(|own| !OWN_HEADERS.contains(&own))
+            name.as_str().strip_prefix("quorate-").is_some_and(|own| !is_own_header(own))
         };
         let Some(unknown) = request.headers().keys().find(is_unknown) else { return handler.handle(request) };
         let problem = HttpProblem::invalid(

@@ -127,6 +127,8 @@ async fn a_request_with_a_guard_that_its_api_lacks_is_refused() {
         assert_eq!(send(&etcd, "POST /v3/kv/put", guard, r#"{"key":"aw==","value":"WA=="}"#), 400);
     }
     assert_eq!(cluster.run(0, "get k").await, "whole");
+    assert_eq!(send(http, put, "quorate-session-x: 1\r\n", "X"), 400);
+    assert!(send(http, put, "quorate-session: +\r\nquorate-session-2: \r\n", "X") < 300);
     assert!(send(http, delete, "", "{}") < 300);
     cluster.run(3, "get k").await;
 }
