@@ -186,7 +186,9 @@ def interrupted(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         site.create_sharded("wide", 24)
         send(site, *(f"RPUSH {name} {name}" for name in NAMES))
         cli.run("backup all.qbk")
-        line, link.delay_s = "restore all.qbk --keyspace default --as wide --shards", 0.3
+        # With another hash than the keyspace's, the restore would fill hidden shards.
+        key_hash = contract(site, "wide").get("hash", "xxh3")
+        line, link.delay_s = f"restore all.qbk --keyspace default --as wide --hash {key_hash} --shards", 0.3
         wide = site.client().keyspace("wide")
         with cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").started(f"{line} 24"):
             wait_until("the first keys arrive", lambda: list(wide.scan("")), 2 * WAIT_S)
