@@ -41,9 +41,9 @@ async fn a_stale_fence_stops_every_change_and_no_read() {
     }
     let fenced = [
         "stream create t",
+        "stream read s --group old",
         "stream alter s --retention-s 1",
         "stream trim s --before 1",
-        "stream read s --group old",
         "stream read lossy --group g",
         "stream reset old s --to latest",
         "stream delete-group old --yes",
