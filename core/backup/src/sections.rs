@@ -12,8 +12,7 @@ use crate::{
 const MAGIC: [u8; 8] = *b"QRTBAK\r\n";
 /// The newest format of sections, and so of whole backups.
 pub const FORMAT: u32 = 2;
-/// The format of a file that omits a cluster's stopped shards. It has the sections of [`FORMAT`]. The releases up to
-/// 0.4.0 refuse it, since they could take it for a whole backup.
+/// The format of a file that omits a cluster's stopped shards. It has the sections of [`FORMAT`].
 pub const PARTIAL_FORMAT: u32 = 3;
 /// Length of a file's beginning before its first section.
 pub const PREAMBLE_BYTES: usize = MAGIC.len() + 4;

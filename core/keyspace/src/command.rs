@@ -391,7 +391,7 @@ pub struct Item {
     pub row: Row,
     /// Length of the value in bytes, even if it was omitted.
     pub value_bytes: u64,
-    /// The head that an omitted value is. Nodes of release 0.6.0 report none, and expect its length in `value_bytes`.
+    /// The head that an omitted value is.
     pub redis_only: Option<RedisOnly>,
     /// Whether a list has found an expiry that no lease shows: that of a leaderless key, or of a field in the value.
     pub expires: bool,

@@ -1,9 +1,6 @@
 //! The file `PEERS`: a node's records of its peers' disks and of its own place, replaced as a whole when they change.
 //!
 //! A node that has data but no such file, as after an upgrade, accepts each peer's disk on first contact.
-//!
-//! Release 0.2.0 rejects the lines `changed`, `admitted`, `removed` and `replica`. They all follow from a topology,
-//! which only a cluster of version 7 or later has.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -99,7 +99,7 @@ impl From<BTreeMap<Phase, u32>> for Phases {
 
 impl From<Phases> for BTreeMap<Phase, u32> {
     fn from(phases: Phases) -> BTreeMap<Phase, u32> {
-        // Programs of release 0.4.0 may expect exactly the other phases.
+        // The manual promises that `hold` is omitted if it is 0.
         Phase::ALL.into_iter().zip(phases.0).filter(|time| *time != (Phase::Hold, 0)).collect()
     }
 }

@@ -217,7 +217,7 @@ struct FounderStart {
 }
 
 impl Body {
-    /// Without a disk id there is no introduction, so the peer has an earlier release.
+    /// Without a disk id there is no introduction, as in the greeting that only asks for a peer's version.
     fn introduction(&self) -> Result<Option<Introduction>, &'static str> {
         if self.disk_id.is_empty() {
             return Ok(None);

@@ -175,7 +175,7 @@ pub struct ChannelMessage {
     /// A number for the run of the sender that has counted.
     #[prost(fixed64, tag = "4")]
     pub run: u64,
-    /// The sender's counts of its earlier messages, which reveal a loss. Release 0.6.0 has none.
+    /// The sender's counts of its earlier messages, which reveal a loss.
     #[prost(bytes = "bytes", tag = "5")]
     pub counts: bytes::Bytes,
     /// Whether there are only counts, and no message.

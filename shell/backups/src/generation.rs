@@ -2,7 +2,7 @@
 //!
 //! A name's generation is the time, in microseconds, of the last deletion that ended its grants. It is 0 without such a
 //! deletion. Reshards and the deletions of `--replace` keep it, and a restore under the saved name brings back the saved
-//! generation. It is the record `restore/KEYSPACE/generation` of the meta group, which earlier releases never read.
+//! generation. It is the record `restore/KEYSPACE/generation` of the meta group.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The users of the Kafka API's own scheme, which are one fact of the meta group. Earlier releases store that fact
-//! without reading it, so it needs no cluster version. Both functions fail once access control is enforced.
+//! The users of the Kafka API's own scheme, which are one fact of the meta group. Both functions fail once access
+//! control is enforced.
 
 use access::Need;
 use kafka::sasl::Users;

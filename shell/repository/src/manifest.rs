@@ -32,8 +32,8 @@ pub struct Summary {
     pub keyspace: Option<String>,
     /// Whether the backup was taken without a majority of some shard.
     pub may_lack_writes: bool,
-    /// The stopped shards that the backup omits, by keyspace. Releases up to 0.4.0 ignore this field, so their prunes
-    /// rely on `may_lack_writes` and [`Scope::is_partial`], which such a backup also sets.
+    /// The stopped shards that the backup omits, by keyspace. Such a backup also sets `may_lack_writes` and
+    /// [`Scope::is_partial`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub missing_shards: BTreeMap<String, BTreeSet<u32>>,
     /// Number of keyspaces.

@@ -2,8 +2,7 @@
 //!
 //! A term is Kafka's leader epoch, and librdkafka ignores a leader with a lower epoch even if the topic's ID has changed.
 //!
-//! The list is the value of the fact `DELETED`, which earlier releases never read. It needs no cluster version, since
-//! the replicas of a group may begin in different terms.
+//! The list is the value of the fact `DELETED`. The replicas of a group may begin in different terms.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! The log positions that recoveries have skipped. A session token with such a position names writes that are lost.
 //!
 //! The list is the value of a fact, so that every node can tell its own clients, also without a replica of the shard.
-//! Earlier releases never read the fact.
 
 use std::{collections::BTreeMap, ops::Range};
 

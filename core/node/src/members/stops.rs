@@ -4,7 +4,7 @@
 //! next leader later than the stopping node does, and forwards writes to the old leader until then. The stopping node
 //! therefore announces its stop, and keeps answering until each peer has released it.
 //!
-//! Both signals are fields of every heartbeat, so a lost message only delays the stop. Earlier releases ignore them.
+//! Both signals are fields of every heartbeat, so a lost message only delays the stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 

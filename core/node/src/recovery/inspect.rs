@@ -175,7 +175,7 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
     let mut cuts = StandbyCuts::default();
     cuts.follow(&store)?;
     let cuts = (cuts.revision > 0).then_some(StandbyCuts { revision: 0, ..cuts });
-    // An earlier release may have to read this inspection.
+    // Until version 13, a survivor of release 0.7.0 may have to read this inspection.
     let skips_to_time = cluster_version(&store)?.has(Feature::SkippedRevisions);
     let mut items_left = BASELINE_ITEMS_MAX;
     let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);

@@ -11,8 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::baseline::Baseline;
 use crate::api::cuts::ShardPosition;
 
-/// The number that no partition has, under which a mark has the last ID of the shard's streams. Release 0.6.0 rejects an
-/// inspection with a new field, and ignores this entry.
+/// The number that no partition has, under which a mark has the last ID of the shard's streams.
 const LAST_ID: u32 = u32::MAX;
 
 /// The numbers that a shard has reached at one entry, and its unfinished transactions.

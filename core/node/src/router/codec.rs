@@ -52,7 +52,6 @@ struct WireOptions {
     request_id: String,
     #[prost(message, optional, tag = "7")]
     fence: Option<WireFence>,
-    /// A leader of an earlier release skips this field, so it renews none of these leases and reports none.
     #[prost(uint64, repeated, tag = "8")]
     also_renew: Vec<u64>,
     #[prost(bool, tag = "9")]
@@ -67,7 +66,6 @@ struct WireOptions {
     pause_age: Option<u64>,
     #[prost(uint32, tag = "13")]
     pause_ms: u32,
-    /// A leader of release 0.6.0 or earlier skips this field, so its reads wait for held partitions.
     #[prost(bool, tag = "14")]
     allows_partial: bool,
     #[prost(bytes = "vec", optional, tag = "20")]
@@ -217,7 +215,6 @@ struct WireProblem {
     oldest_revision: Option<u64>,
     #[prost(uint64, optional, tag = "21")]
     retry_after_ms: Option<u64>,
-    /// Releases up to 0.5.0 omit this field, and skip it.
     #[prost(string, optional, tag = "22")]
     reason: Option<String>,
 }

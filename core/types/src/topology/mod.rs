@@ -149,8 +149,8 @@ pub struct Topology {
     pub revision: u64,
     /// The ID for the next disk that is bound.
     pub next_replica: ReplicaId,
-    /// A number above those of the nodes that have left, and of withdrawn invitations. Release 0.3.0 drops this field
-    /// when it writes the row.
+    /// A number above those of the nodes that have left, and of withdrawn invitations. A row that release 0.3.0 wrote
+    /// has none.
     #[serde(default)]
     pub next_node: u64,
     /// The nodes whose disks are bound, and that are not removed.

@@ -187,7 +187,7 @@ impl RedisApi {
                 Err(Failure::known("ERR No such master with that name"))
             }
             (b"master", [_]) => Ok(show_master()),
-            // Redisson would read from replicas without tracking, so a program for release 0.5.0 would keep old values.
+            // Redisson would read from replicas without tracking, so its cache would keep old values.
             (b"slaves", [_]) if may_be_caching_redisson && !sentinel.has_roles => {
                 Ok(Reply::Array(Vec::new()))
             }

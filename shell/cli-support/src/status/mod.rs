@@ -348,6 +348,6 @@ mod tests {
             free_space(&[with_free(1, 53_500_000), silent(), with_free(2, 3 << 40)]),
             ["free disk space: node 1 51.0 MiB, node 2 3.0 TiB"]
         );
-        assert!(free_space(&[report(json!({}))]).is_empty(), "an earlier release says nothing");
+        assert!(free_space(&[report(json!({}))]).is_empty(), "a node may report no free space");
     }
 }

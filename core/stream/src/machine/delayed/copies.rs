@@ -121,7 +121,7 @@ impl Machine<'_> {
         let key = key::hidden(restore.id, row.due_ms, record.number | NAMED_NUMBERS_FROM);
         let rule =
             record.latest_wall_ms.map(NameRule::Latest).or(record.is_unique.then_some(NameRule::Unique));
-        // Earlier releases ignore these fields.
+        // Entries under earlier rules have ignored these fields.
         let rule = rule.filter(|_| self.rules >= RuleSet::Sixth);
         self.rows.put(key, &DelayedRow { label: Some(label), rule, ..row });
         Ok(())

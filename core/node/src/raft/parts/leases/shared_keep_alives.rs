@@ -2,7 +2,7 @@
 //!
 //! The driver names the other leases in [`Options::also_renew`](crate::Options::also_renew) of one keep-alive. The
 //! leader reports the leases that it renewed. Any other lease needs a keep-alive of its own, which gets the exact
-//! answer: the lease may be unknown or ending, or the leader may run an earlier release.
+//! answer: the lease may be unknown or ending.
 //!
 //! Guarantee G-LEASE depends on the driver here: a keep-alive may share only a request that is passed to
 //! [`Node::handle`](crate::Node::handle) after the keep-alive arrived. Otherwise the lease would be renewed from a

@@ -75,8 +75,8 @@ pub(crate) struct ComparisonState {
     asked: Option<(u64, NodeId)>,
     /// Index and hash that this replica sent last.
     last_sent: Option<(u64, u128)>,
-    /// The last term whose leader compared. That leader understands a request for a snapshot, which earlier releases do
-    /// not.
+    /// The last term whose leader compared. A replica that differs asks a new leader for a comparison first, and only
+    /// then for a snapshot.
     leader_term: u64,
     /// Time at which this replica last asked its leader to compare.
     urged_ms: Option<u64>,

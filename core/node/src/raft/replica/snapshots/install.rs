@@ -135,7 +135,7 @@ impl LocalReplica {
         }
         let is_learner = !self.snapshot.is_idle() && self.is_copying(context);
         let Some(receiving) = &mut self.snapshot.receiving else { return Ok(false) };
-        if rows_budget.has_room(context.now.mono_ms) && receiving.paused_at.take().is_some() {
+        if rows_budget.has_room(context.now.mono_ms) && std::mem::take(&mut receiving.is_paused) {
             context.send(
                 self.id,
                 receiving.from,
@@ -177,7 +177,7 @@ impl LocalReplica {
                 if !receiving.blocks.is_empty() || next.checked_sub(1) == Some(chunk.number) {
                     receiving.silence = Silence::since(now_ms);
                 }
-                let pauses = receiving.paused_at.is_some();
+                let pauses = receiving.is_paused;
                 context.send(
                     self.id,
                     from,
@@ -251,7 +251,7 @@ impl LocalReplica {
             from,
             transfer,
             next: 0,
-            paused_at: None,
+            is_paused: false,
             silence: Silence::since(context.now.mono_ms),
             staging,
             blocks: MissingBlocks::from(from),
@@ -289,8 +289,7 @@ impl LocalReplica {
         let bytes_per_s = is_paced.then_some(context.config.limits.move_bytes_per_s);
         receiving.pace(context.now.mono_ms, chunk, rows_budget, bytes_per_s);
         if !chunk.last {
-            let ack =
-                SnapshotAck { pauses: receiving.paused_at.is_some(), ..ack(chunk.transfer, receiving.next) };
+            let ack = SnapshotAck { pauses: receiving.is_paused, ..ack(chunk.transfer, receiving.next) };
             context.send(id, from, PeerBody::SnapshotAck(ack));
             return Ok(false);
         }

@@ -284,8 +284,8 @@ pub(crate) struct IncomingSnapshot {
     pub from: NodeId,
     pub transfer: u64,
     pub next: u64,
-    /// The chunk after which the sender was asked to pause.
-    pub paused_at: Option<u64>,
+    /// Whether the sender was asked to pause.
+    pub is_paused: bool,
     pub silence: Silence,
     pub staging: StagedSnapshot,
     /// Blocks of the staged rows that this replica lacks.
@@ -318,13 +318,10 @@ impl IncomingSnapshot {
         budget: &mut ByteBudget,
         bytes_per_s: Option<u64>,
     ) {
-        // Release 0.5.0 ignores a pause. Its chunks must not run up a debt for the other senders.
-        let ignores = self.paused_at.is_some_and(|number| chunk.number > number + WINDOW_CHUNKS as u64);
-        if let Some(bytes_per_s) = bytes_per_s.filter(|_| !ignores) {
+        if let Some(bytes_per_s) = bytes_per_s {
             budget.spend(now_ms, chunk.data.len() as u64, bytes_per_s);
         }
-        let pauses = bytes_per_s.is_some() && !chunk.last && !budget.has_room(now_ms);
-        self.paused_at = pauses.then(|| self.paused_at.unwrap_or(chunk.number));
+        self.is_paused = bytes_per_s.is_some() && !chunk.last && !budget.has_room(now_ms);
     }
 
     /// Decides what to do with a chunk of a leader that is not deposed.
