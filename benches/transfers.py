@@ -93,7 +93,6 @@ def main() -> None:
         tempfile.TemporaryDirectory(prefix="quorate-transfers-") as folder,
         Cluster(options.binary, folder, shape=SMALL, apis=()) as cluster,
     ):
-        cluster.wait_version(10)
         cluster.create_keyspace("bank", GROWN.contract())
         cluster.wait_placed()
         assert total(cluster) == 0

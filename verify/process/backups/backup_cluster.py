@@ -21,7 +21,7 @@ from quorate import Client, Credentials, txn
 
 from harness import programs
 from harness.api_clients import Login
-from harness.cluster import ACCESS_VERSION, Cluster
+from harness.cluster import Cluster
 from harness.configuration import STEADY_LEADER
 from harness.relays import Relay, Relays
 from parts import WAIT_S, equal
@@ -78,12 +78,10 @@ class Cli:
 class BackupSite:
     """The nodes run inside a `with` block. Their files are in `folder/name`, and `cli` runs in `folder`."""
 
-    def __init__(
-        self, binary: str, folder: str, name: str, nodes: int = 1, version: int = ACCESS_VERSION, **options: Any
-    ) -> None:
+    def __init__(self, binary: str, folder: str, name: str, nodes: int = 1, **options: Any) -> None:
         options = {"databases": ["default"], "settings": STEADY_LEADER, **options}
         self.cluster = Cluster(binary, os.path.join(folder, name), nodes, **options)
-        self._version, self._clients = version, contextlib.ExitStack()
+        self._clients = contextlib.ExitStack()
         # Clients begin at a data node, if there is one.
         self._nodes = [*self.cluster.data_nodes, *self.cluster.founders]
         self.node = self.cluster.entry_node
@@ -94,11 +92,6 @@ class BackupSite:
 
     def __enter__(self) -> Self:
         self.cli.environment |= self.cluster.launch().client_environment(self._nodes)
-        try:
-            self.cluster.wait_version(self._version)
-        except BaseException:
-            self.cluster.close()
-            raise
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -13,7 +13,6 @@ from confluent_kafka import KafkaException, Producer, TopicPartition
 import rdkafka
 from consumers import kafka_of
 from parts import WAIT_S, equal
-from resharding import RESHARD_VERSION
 
 PARTITIONS = 3
 # Each is the name of a producer, of its topic, and of its first call after the interruption.
@@ -79,7 +78,7 @@ def check_lost_commit(site: BackupSite, restore: str) -> None:
 
 
 def restored_transactions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         line = "restore one.qbk --keyspace default --replace"
         check_interruptions(
             site, lambda: site.cli.run("backup one.qbk --keyspace default"), line, f"{line} --shards 3", line
@@ -89,14 +88,14 @@ def restored_transactions(options: argparse.Namespace, folder: str, _dice: Rando
 
 
 def resharded_transactions(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         check_interruptions(site, lambda: None, "keyspace reshard default --shards 3")
     return "no half is committed, and each producer continues after an abort"
 
 
 def unanswered_batch(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The library reuses the sequence number of a batch that it aborts without a response."""
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         broker = kafka_of(site)
         topic = broker.create("ledger", PARTITIONS, {"min.insync.replicas": "3"})
         producer = broker.transactional("bank", {"request.timeout.ms": 3000})

@@ -20,11 +20,11 @@ import harness
 from books import Books
 from disaster_recovery.region_cluster import CHANGE_S, EAST, WEST, RegionCluster, is_far
 from disaster_recovery.returning_clients import Site
-from harness.cluster import Cluster, wait_until
+from harness.cluster import FLOOR_VERSION, Cluster, wait_until
 from harness.request_gate import RequestGate
 from http_api.jobs import Queue, text
 from parts import WAIT_S, equal
-from resharding import RESHARD_VERSION, contract, held, is_paused, shards_of
+from resharding import contract, held, is_paused, shards_of
 from rewinds import put_keys
 from storage.disk_space import DISK_MIB, Disks
 
@@ -56,7 +56,6 @@ def growth(options: argparse.Namespace, folder: str, dice: Random) -> str:
     """The standby side is promoted at the end, and must have the same books."""
     settings: Any = {"databases": ["default"], "settings": STEADY_LEADER}
     with RegionCluster(options.binary, folder, lambda *pair: ROUND_TRIP_MS * is_far(*pair), **settings) as cluster:
-        cluster.wait_version(RESHARD_VERSION)
         reshard_to(cluster, 1)
         cluster.add_standby(WEST, EAST)
         cluster.wait_placed()
@@ -127,7 +126,7 @@ def check_long_pause(site: BackupSite, name: str, shards: int, is_cancelled: boo
 
 
 def long_pause(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         site.cluster.create_keyspace("other")
         check_long_pause(site, "switched", 3, is_cancelled=False)
         check_long_pause(site, "cancelled", 5, is_cancelled=True)
@@ -141,7 +140,7 @@ def successor(cluster: Cluster, node: int) -> str:
 
 def kills(options: argparse.Namespace, folder: str, dice: Random) -> str:
     """Each kill comes while the passes repeat. The leader of the only old shard is its sender."""
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         cluster, sender = site.cluster, site.cluster.wait_leader()
         survivor = dice.choice(sorted(set(cluster.founders) - {sender}))
         books = Books(cluster, [survivor, *(set(cluster.founders) - {survivor})], dice)
@@ -212,7 +211,7 @@ def lose_all_senders(site: BackupSite, code: int) -> str:
 
 
 def whole_copy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         put_keys(site, KEYS)
         keys, cli = site.keys(), site.cli
         site.cli = cli.using(TMPDIR=f"{folder}/absent")
@@ -227,7 +226,7 @@ def whole_copy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         site.cli = site.cli.using(TMPDIR=f"{folder}/absent")
         cli, cluster = site.cli, site.cluster
         put_keys(site, KEYS)
@@ -267,7 +266,7 @@ def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         cluster, before = site.cluster, shards_of(site)
         books = Books(cluster, cluster.founders, dice)
         with books.running():
@@ -283,7 +282,7 @@ def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
 def backups(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """Each switch comes before the backup requests the last old shard, which the smaller keyspaces lack."""
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         put_keys(site, KEYS)
         keys = site.keys()
 
@@ -312,7 +311,7 @@ def short_space(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """Each new shard gets all idempotency keys, so that 64 shards need about 60 MiB. That suffices only for puts."""
     disks, line = Disks([f"{folder}/cluster/data/node-0"]), f"{RESHARD} --shards 64"
     try:
-        with BackupSite(options.binary, folder, "cluster", 1, RESHARD_VERSION) as site:
+        with BackupSite(options.binary, folder, "cluster", 1) as site:
             for number in range(KEYS):
                 headers = {"Idempotency-Key": f"request-{number}"}
                 equal(site.cluster.ask(site.node, "PUT", f"{PATH}/keys/a", b"x", headers=headers)[0] // 100, 2)
@@ -336,8 +335,9 @@ def mixed_releases(options: argparse.Namespace, folder: str, _dice: Random) -> s
     """Both command lines reshard before, during and after a rolling upgrade."""
     if not options.old:
         raise harness.NotRun("--old names no binary")
-    with BackupSite(options.old, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.old, folder, "cluster", 3) as site:
         cluster, old = site.cluster, site.cli
+        cluster.wait_version(FLOOR_VERSION)
         new = Cli(options.binary, old.folder, old.environment)
         put_keys(site, KEYS)
         keys = site.keys()

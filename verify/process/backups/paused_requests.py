@@ -11,7 +11,7 @@ from backup_cluster import BackupSite
 from harness.api_clients import key_path
 from parts import WAIT_S, equal
 from redis_keys import send
-from resharding import RESHARD_VERSION, kill_in_pause, paused
+from resharding import kill_in_pause, paused
 
 WAITING_MIB_MAX = 64
 
@@ -31,7 +31,7 @@ def expect_late_refusal(site: BackupSite) -> None:
 
 def waiting(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with (
-        BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site,
+        BackupSite(options.binary, folder, "cluster", 3) as site,
         ThreadPoolExecutor(WAITING_MIB_MAX) as pool,
     ):
         cluster = site.cluster

@@ -19,7 +19,7 @@ from consumers import shop_of
 from harness.cluster import wait_until
 from parts import WAIT_S, equal
 from pipeline import Worker
-from resharding import RESHARD_VERSION, held, kill_in_pause, shards_of
+from resharding import held, kill_in_pause, shards_of
 
 sys.path += [str(ROOT), str(ROOT / "examples/payments")]
 # Each example has a module `load`.
@@ -105,7 +105,7 @@ def wait_progress(running: list[Example]) -> None:
 
 
 def examples(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site, contextlib.ExitStack() as stack:
+    with BackupSite(options.binary, folder, "cluster", 3) as site, contextlib.ExitStack() as stack:
         cli, cluster = site.cli, site.cluster
         cli.run("keyspace reshard default --shards 1")
         running = [stack.enter_context(example) for example in (paying(site, dice), ordering(site), locking(site))]

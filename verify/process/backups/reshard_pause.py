@@ -21,7 +21,6 @@ import harness
 from disaster_recovery.returning_clients import HOUR_MS, Site
 from http_api.jobs import Queue
 from parts import equal
-from resharding import RESHARD_VERSION
 
 VALUE_BYTES = 256
 PATH = "/v1/keyspaces/default"
@@ -100,7 +99,7 @@ def p99_ms(writes: list[Write], began: float, ended: float) -> float:
 def measure(options: argparse.Namespace, folder: str, dice: Random) -> str:
     lines: list[str] = []
     writes: list[Write] = []
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         fill(site, options.keys, dice)
         with repeating(*(writer(site, options, Random(dice.random()), writes) for _ in range(WRITERS))):
             for shards in options.shards:

@@ -19,8 +19,6 @@ from harness.request_gate import RequestGate
 from parts import WAIT_S, equal
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 
-# The first cluster version whose reshards copy while the keyspace serves.
-RESHARD_VERSION = 12
 DROP = "--drop idempotency-keys"
 # So many keys reach each of a few shards.
 NAMES = [f"key-{number}" for number in range(32)]
@@ -206,7 +204,7 @@ def releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     since, reads = time.monotonic(), ["HGETALL hash", "TTL hash", *(f"GET {name}" for name in NAMES)]
     with BackupSite(options.binary, folder, "new", databases=("default", "wide")) as new:
         for number, binary in enumerate(options.releases):
-            with BackupSite(binary, folder, f"old-{number}", version=0, apis=[REDIS], databases=()) as old:
+            with BackupSite(binary, folder, f"old-{number}", apis=[REDIS], databases=()) as old:
                 send(old, "HSET hash a b", *(f"SET {name} {number} PX {HOUR_MS}" for name in NAMES))
                 saved = send(old, *reads)
                 if "  backup " not in old.cli.run("--help")[0]:

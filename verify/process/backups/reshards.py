@@ -33,7 +33,7 @@ from parts import WAIT_S, equal
 from paused_requests import waiting
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 from reshard_examples import examples
-from resharding import NAMES, RESHARD_VERSION, held, is_paused, kill_in_pause, paused, revisions, shards_of
+from resharding import NAMES, held, is_paused, kill_in_pause, paused, revisions, shards_of
 from running_clients import lagging_consumer, missing_topic, recreated_keyspace
 
 PATH = "/v1/keyspaces/default"
@@ -113,7 +113,7 @@ def restart(site: BackupSite) -> None:
 
 
 def state(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION, apis=ALL_APIS) as site:
+    with BackupSite(options.binary, folder, "cluster", 3, apis=ALL_APIS) as site:
         seeded = SeededState(site, dice)
         for shards in 5, 1, 3:
             site.cli.run(f"{RESHARD} --shards {shards}")
@@ -126,7 +126,7 @@ def state(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
 
 def restored(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION, apis=ALL_APIS) as site:
+    with BackupSite(options.binary, folder, "cluster", 3, apis=ALL_APIS) as site:
         seeded = SeededState(site, dice)
         uncommitted = begin_kafka(kafka_of(site))
         for shards in 5, 2:
@@ -143,7 +143,7 @@ def restored(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
 
 def kafka(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         broker = kafka_of(site)
         topic, ids = broker.create("events", PARTITIONS), set()
         plain, till = broker.producer(), broker.transactional("till")
@@ -172,7 +172,7 @@ def kafka(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         cli, before = site.cli, shards_of(site)
         cli.run("put kept x")
         kill_in_pause(site, 3)
@@ -205,7 +205,7 @@ def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         cli, cluster = site.cli, site.cluster
         for flags in "", "--shards 0", "--shards 65", "--shards 2 --cancel":
             cli.run(f"{RESHARD} {flags}", code=2)
@@ -229,7 +229,7 @@ def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def obstacles(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         cli, cluster = site.cli, site.cluster
         with socket.create_connection(cluster.etcd_address(2), WAIT_S) as client:
             client.sendall(GRPC_GREETING)
@@ -243,7 +243,7 @@ def obstacles(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             for path in map(cluster.config_path, nodes):
                 path.write_text(as_toml(tomllib.loads(path.read_text()) | {"limits": {"disk_free_bytes_min": 2**50}}))
             cluster.stop()
-            cluster.start().wait_version(RESHARD_VERSION)
+            cluster.start().wait_ready()
             equal(site.keys("shop"), {"kept": b"x"})
             for flag in "", "--force":
                 cli.fails(
@@ -256,7 +256,7 @@ def obstacles(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 def abandoned(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A slow restore begins before the killed reshard, so only its renewals keep it running."""
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         cli, cluster, link = site.cli, site.cluster, relay_to(site.cluster.http_address(site.node))
         cluster.create_keyspace("copy")
         cli.run("put kept x")
@@ -278,7 +278,7 @@ def abandoned(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def stopped_shard(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 5, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 5) as site:
         cli, cluster = site.cli, site.cluster
 
         def send(key: str, stream: str, node: int) -> dict[int, object]:
@@ -320,7 +320,7 @@ def stopped_shard(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
 
 def pins(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         cli, cluster = site.cli, site.cluster
 
         def shards() -> list[Any]:

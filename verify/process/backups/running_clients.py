@@ -13,7 +13,6 @@ from consumers import kafka_of
 from harness.cluster import wait_until
 from interrupted_transactions import PARTITIONS, commit_all
 from parts import WAIT_S, equal
-from resharding import RESHARD_VERSION
 
 # Without these settings, the library ignores a missing topic in its first 30 s, and looks for it every five minutes.
 PROMPT = {"topic.metadata.propagation.max.ms": 0, "topic.metadata.refresh.interval.ms": 1000}
@@ -30,7 +29,7 @@ def read_until(consumer: Consumer, value: bytes, count: int = 1) -> None:
 
 def deletable_site(options: argparse.Namespace, folder: str) -> BackupSite:
     settings = f'{STEADY_LEADER}\n[kafka]\nkeyspace = "shop"'
-    return BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION, settings=settings)
+    return BackupSite(options.binary, folder, "cluster", 3, settings=settings)
 
 
 def recreated_keyspace(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -84,7 +83,7 @@ def missing_topic(options: argparse.Namespace, folder: str, _dice: Random) -> st
 
 
 def lagging_consumer(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3, RESHARD_VERSION) as site:
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
         broker = kafka_of(site)
         topic, producer = broker.create("orders"), broker.producer()
         with broker.consumer("readers", {"enable.auto.commit": True, "auto.commit.interval.ms": 200}) as consumer:

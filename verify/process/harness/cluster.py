@@ -22,12 +22,12 @@ from harness.node_apis import NodeApis
 from harness.ports import ETCD, HTTP, KAFKA, PEER, REDIS, REDIS_CLUSTER
 from harness.relays import Relays
 
-__all__ = ["ACCESS_VERSION", "APIS", "WAIT_S", "Cluster", "Timeout", "alive", "cpu_seconds", "wait_until"]
+__all__ = ["APIS", "FLOOR_VERSION", "WAIT_S", "Cluster", "Timeout", "alive", "cpu_seconds", "wait_until"]
 
 # The APIs that a node serves by default, besides HTTP.
 APIS = (ETCD, REDIS, KAFKA)
-# The first cluster version with users and roles.
-ACCESS_VERSION = 7
+# The lowest cluster version. Only a new cluster of release 0.7.0 takes a moment to reach it.
+FLOOR_VERSION = 12
 # Deadline of a wait for a change of the nodes. Only a failing test reaches it.
 WAIT_S = 90
 
@@ -174,7 +174,7 @@ class Cluster(NodeApis):
         try:
             self.start(*self.founders).wait_ready(self.founders)
             if self._users or self.data_nodes:
-                self.wait_version(ACCESS_VERSION)
+                self.wait_version(FLOOR_VERSION)
             # The nodes join first, so that no shard of `default` has to move.
             if self.data_nodes:
                 for node in self.data_nodes:

@@ -237,7 +237,7 @@ def trace(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 def span_errors(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with exporting(options.binary, folder) as servers, collecting(servers) as collector:
         collector.may_respond.set()
-        servers.start().wait_ready().wait_version(9)
+        servers.start().wait_ready()
         node, traces = (servers.wait_leader() + 1) % 3, itertools.count(1)
 
         def new_errors() -> list[str]:
