@@ -47,7 +47,8 @@ async fn nodes_and_clients_know_each_other_by_their_certificates() {
     }
 
     // The same client uses no TLS for an `http://` address.
-    let clear = start(support::config(&directory.path().join("clear"))).await.unwrap();
+    let apart = tempfile::tempdir().unwrap();
+    let clear = start(support::config(&apart.path().join("clear"))).await.unwrap();
     let both = Client::over(Transport::with_tls(trusting_it.clone()), [clear.url("")], once).unwrap();
     assert!(both.keyspace("default").get("price/EURUSD").await.unwrap().value.is_none());
     clear.stop().await;
