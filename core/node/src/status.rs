@@ -78,8 +78,6 @@ pub struct NodeStatus {
     pub scrub: ScrubStatus,
     /// The cluster's version, and the members' releases.
     pub upgrade: UpgradeStatus,
-    /// The last run of [`crate::Input::DecideAnew`] that has completed.
-    pub decided_anew: u64,
     /// The conditions that changes of the nodes wait for.
     pub change_waits: Vec<ChangeWait>,
     /// The placement of the balanced keyspaces. Its leaders, sizes and obstacles can be a second old.
@@ -371,7 +369,7 @@ impl Report {
         Report {
             peer: roster.seen(now_ms, about),
             groups: status.groups.iter().map(|group| GroupReport::of(group, about)).chain(remote).collect(),
-            decided_anew: status.decided_anew,
+            decided_anew: 0,
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raft::eraftpb::{self, MessageType};
-use raft::{Config, INVALID_ID, Progress, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use raft::{Config, INVALID_ID, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 use types::{Entry, GroupId, HardState, LogPosition, Members, NodeId, Replica, ReplicaId};
 use wire::message::{RaftKind, RaftMessage, WireEntry};
 
@@ -395,19 +395,6 @@ impl RaftGroup {
             self.engine.report_unreachable(id);
             self.settle();
         }
-    }
-
-    /// Records that this peer's disk was replaced by an empty one. A leader then determines again where the peer's
-    /// log ends.
-    pub fn forget_acknowledged(&mut self, peer: NodeId) {
-        let Some(id) = self.peer_id(peer).filter(|_| self.engine.raft.state == StateRole::Leader) else {
-            return;
-        };
-        let next = self.engine.raft.raft_log.last_index() + 1;
-        if let Some(progress) = self.engine.raft.mut_prs().get_mut(id) {
-            *progress = Progress::new(next, APPENDS_IN_FLIGHT_MAX);
-        }
-        self.settle();
     }
 
     /// Drops the oldest cached entries that are applied and in the available checkpoint, while the cache exceeds

@@ -170,7 +170,6 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
         lost_writes: _,
         lost_items: _,
         upgrade: _,
-        decided_anew: _,
         change_waits: _,
         placer: _,
         scrub: _,

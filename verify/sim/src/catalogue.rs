@@ -99,7 +99,7 @@ pub fn search(bug: Planted) -> Search {
         | Planted::OldBallotAccepted
         | Planted::ReadLeavesRoundOpen
         | Planted::DeletionForgottenAtOnce => Outcomes("paxos"),
-        Planted::FloorOfProposerOnly => Outcomes("paxos_new_disks"),
+        Planted::FloorOfProposerOnly => Directed("core/node/tests/scenarios/paxos.rs"),
         Planted::DeletionForgotten
         | Planted::LastWriteWins
         | Planted::ClaimedTooMuch

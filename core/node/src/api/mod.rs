@@ -74,8 +74,6 @@ pub enum Input {
     },
     /// A connection with a peer was lost: sent messages may not have arrived, and the peer's process may have ended.
     PeerDown(NodeId),
-    /// A peer's disk was replaced by an empty disk: the peer's earlier acknowledgements no longer count.
-    PeerReplaced(NodeId),
     /// A member was refused because its disk is empty. Its release still counts for the finalization of an upgrade.
     EmptyPeer {
         /// The member.
@@ -100,12 +98,6 @@ pub enum Input {
         disk: DiskId,
         /// The invitation in its token; 0 without a token.
         invitation: u64,
-    },
-    /// Decide anew all registers of Paxos keyspaces for which this node has state
-    /// ([`crate::NodeStatus::decided_anew`]).
-    DecideAnew {
-        /// Number of the run.
-        run: u64,
     },
     /// Sets whether this node takes part in elections and replication. It does by default.
     Standing(Participation),

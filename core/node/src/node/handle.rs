@@ -43,15 +43,11 @@ impl Node {
                 self.on_peer(now, from, message)?;
             }
             Input::PeerDown(peer) => self.on_peer_down(now, peer),
-            Input::PeerReplaced(peer) => {
-                self.engines.raft.forget_acknowledged(peer);
-            }
             Input::EmptyPeer { peer, newest_version, release } => {
                 self.catalog.on_release(now, peer, newest_version, &release);
             }
             Input::Admitted { replica, founders } => self.on_admitted(now, replica, founders)?,
             Input::Applicant { node, disk, invitation } => self.on_applicant(now, node, disk, invitation),
-            Input::DecideAnew { run } => self.engines.paxos.decide_anew(run),
             Input::Client { token, mut request, deadline_ms } => {
                 match self.lane_group_of_request(now, &mut request) {
                     Some(group) => self.queue(group, LaneInput::Client { token, request, deadline_ms }),

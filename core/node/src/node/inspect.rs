@@ -66,7 +66,6 @@ impl Node {
             log: self.log_status(now),
             scrub: self.scrub_status(now),
             upgrade: self.catalog.upgrade_status(now, config, directory.topology()),
-            decided_anew: self.engines.paxos.decided_anew(),
             change_waits: self.change_waits(now),
             placer: self.recent_placer_status(now),
             standby: self.standby_status(now),

@@ -1,13 +1,9 @@
-//! Deciding all registers anew, before an empty disk replaces one that was lost, or to hand them over to new acceptors.
+//! Deciding all registers anew, to hand them over to new acceptors.
 //!
-//! A promise or acceptance of the lost acceptor may have been part of a majority together with this node's. Every
-//! register that this node's acceptor holds is therefore accepted once more, unchanged, under a new ballot. Each other
-//! member does the same. After that no ballot that depended on the lost acceptor can be decided, and the remaining
-//! majority has everything that was decided. Each member also sends its [floor](paxos::Floor) to a majority, so the
-//! revisions of removed keys are remembered even if all disks are replaced, one after the other.
-//!
-//! An old acceptor hands over in the same way, with the joint quorums of the move. Its registers, promises and floor
-//! are then with a majority of the new acceptors. A run is kept only in memory, and begins again after a restart.
+//! Every register that an old acceptor holds is accepted once more, unchanged, under a new ballot and with the joint
+//! quorums of the move. The acceptor also sends its [floor](paxos::Floor), so the revisions of removed keys are
+//! remembered even if all disks are replaced, one after the other. Its registers, promises and floor are then with a
+//! majority of the new acceptors. A run is kept only in memory, and begins again after a restart.
 //!
 //! The old acceptors divide the keys among themselves, so that their ballots do not compete. Each decides its share in
 //! batches, and then visits its other keys. A register that it has accepted in this generation has a ballot above all
@@ -33,26 +29,16 @@ const FIRST_ID: u64 = 1 << 63;
 /// Progress of deciding all registers anew.
 #[derive(Debug, Default)]
 pub(super) struct RedecisionProgress {
-    /// The last run for a replaced disk that ended.
-    done: u64,
     /// The generation of the last handover that ended.
     handed_over: Option<u64>,
     running: Option<RedecisionRun>,
     last_id: u64,
 }
 
-/// The reason for a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Purpose {
-    /// A disk is replaced. The driver numbers these runs.
-    Replacement { run: u64 },
-    /// The acceptors move.
-    Handover { generation: u64 },
-}
-
 #[derive(Debug)]
 struct RedecisionRun {
-    purpose: Purpose,
+    /// The generation in which the acceptors move.
+    generation: u64,
     /// Remaining scans, with the current scan last.
     scans: Vec<(GroupId, KeyShare)>,
     /// Key at which the current scan continues.
@@ -71,8 +57,6 @@ struct KeyShare {
 }
 
 impl KeyShare {
-    const ALL: KeyShare = KeyShare { number: 0, count: 1 };
-
     /// The shares of a group's running old acceptors, in this node's order. Its own share is the last.
     fn of_handover(context: &EngineContext<'_>, group: GroupId) -> impl Iterator<Item = KeyShare> + use<> {
         let own = context.config.node;
@@ -124,17 +108,14 @@ impl RedecisionProgress {
         id >= FIRST_ID
     }
 
-    /// Abandons the run, for example because no majority responds. Its open operations are lost, and the run does not
-    /// complete.
+    /// Abandons the run, whose open operations may be lost. The handover then begins again.
     pub(super) fn interrupt(&mut self) {
         self.running = None;
     }
 
     /// Abandons the handover of another generation.
     pub(super) fn follow_generation(&mut self, now: u64) {
-        self.running.take_if(
-            |running| matches!(running.purpose, Purpose::Handover { generation } if generation != now),
-        );
+        self.running.take_if(|running| running.generation != now);
     }
 
     /// An unused id for an operation that no client waits for.
@@ -147,33 +128,18 @@ impl RedecisionProgress {
         self.running.is_some()
     }
 
-    fn is_running(&self, purpose: Purpose) -> bool {
-        self.running.as_ref().is_some_and(|running| running.purpose == purpose)
+    fn is_running(&self, generation: u64) -> bool {
+        self.running.as_ref().is_some_and(|running| running.generation == generation)
     }
 
-    fn begin(&mut self, purpose: Purpose, scans: Vec<(GroupId, KeyShare)>, with_floors: &[GroupId]) {
+    fn begin(&mut self, generation: u64, scans: Vec<(GroupId, KeyShare)>, with_floors: &[GroupId]) {
         let floors = with_floors.iter().map(|group| (*group, FloorTransfer::default())).collect();
         self.running =
-            Some(RedecisionRun { purpose, scans, next: Vec::new(), open: BTreeMap::new(), floors });
+            Some(RedecisionRun { generation, scans, next: Vec::new(), open: BTreeMap::new(), floors });
     }
 }
 
 impl PaxosGroups {
-    /// Number of the last run that ended.
-    pub fn decided_anew(&self) -> u64 {
-        self.anew.done
-    }
-
-    /// Begins to decide all registers anew, under a number that [`crate::NodeStatus::decided_anew`] shows once that is
-    /// done. Another run that is under way is given up.
-    pub fn decide_anew(&mut self, run: u64) {
-        if self.anew.done != run && !self.anew.is_running(Purpose::Replacement { run }) {
-            let groups = self.groups();
-            let scans = groups.iter().map(|group| (*group, KeyShare::ALL)).collect();
-            self.anew.begin(Purpose::Replacement { run }, scans, &groups);
-        }
-    }
-
     /// Whether the state of this node's outgoing acceptors has reached a majority of the new acceptors. The first call
     /// in a generation begins the handover, so the topology must be durable by then.
     pub fn has_handed_over(&mut self, context: &mut EngineContext<'_>) -> bool {
@@ -186,14 +152,14 @@ impl PaxosGroups {
         if groups.is_empty() {
             return true;
         }
-        if !self.anew.is_running(Purpose::Handover { generation }) {
+        if !self.anew.is_running(generation) {
             let skips_floors = types::has_bug!(context.has_bug(types::Planted::FloorNotAdopted));
             let skips_keys = types::has_bug!(context.has_bug(types::Planted::KeysNotDecidedAnew));
             let with_floors = if skips_floors { Vec::new() } else { groups.clone() };
             let scans = |group| KeyShare::of_handover(context, group).map(move |share| (group, share));
             let with_keys =
                 if skips_keys { Vec::new() } else { groups.into_iter().flat_map(scans).collect() };
-            self.anew.begin(Purpose::Handover { generation }, with_keys, &with_floors);
+            self.anew.begin(generation, with_keys, &with_floors);
         }
         false
     }
@@ -210,11 +176,9 @@ impl PaxosGroups {
     }
 
     /// Handles the end of proposers that no majority answered. A handover repeats their operations, so that it keeps
-    /// its progress. The run for a replaced disk fails.
+    /// its progress.
     pub(super) fn on_proposers_dropped(&mut self, group: GroupId, keys: &BTreeSet<Vec<u8>>) {
-        let Some(RedecisionRun { purpose: Purpose::Handover { .. }, open, .. }) = &self.anew.running else {
-            return self.anew.interrupt();
-        };
+        let Some(RedecisionRun { open, .. }) = &self.anew.running else { return };
         let dropped = open.iter().filter(|(_, (of, key))| *of == group && keys.contains(key));
         let dropped: Vec<(u64, Vec<u8>)> = dropped.map(|(id, (_, key))| (*id, key.clone())).collect();
         for (id, key) in dropped {
@@ -258,10 +222,7 @@ impl PaxosGroups {
             let room = KEYS_MAX - running.open.len();
             let Some((group, share)) = running.scans.last().copied() else {
                 if running.open.is_empty() && running.floors.is_empty() {
-                    match running.purpose {
-                        Purpose::Replacement { run } => self.anew.done = run,
-                        Purpose::Handover { generation } => self.anew.handed_over = Some(generation),
-                    }
+                    self.anew.handed_over = Some(running.generation);
                     self.anew.running = None;
                 }
                 return Ok(());
@@ -272,9 +233,7 @@ impl PaxosGroups {
             }
             let found = acceptors::keys_from(context.store, group, &running.next, room);
             let (keys, next) = found.map_err(Fatal::Store)?;
-            let is_handover = matches!(running.purpose, Purpose::Handover { .. });
-            let began =
-                self.topologies.get(&group).and_then(|known| known.generation_began).filter(|_| is_handover);
+            let began = self.topologies.get(&group).and_then(|known| known.generation_began);
             for key in
                 keys.into_iter().filter(|key| Sharding::xxh3(share.count).shard_of(key) == share.number)
             {

@@ -1,11 +1,8 @@
 //! Members that meet each other on new, lost and copied disks, and with different lists of members.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
-use node::{
-    Mismatch, Participation, Roster,
-    roster::{DiskKnowledge, Replacement, ReplacementError, Report},
-};
+use node::{Mismatch, Participation, Roster, roster::DiskKnowledge};
 use storage::{OwnDisk, PeerRecords, peer_records::Admission};
 use types::{ClusterId, DiskId, NodeId, ReplicaId, StartHistory, versions};
 use wire::{Features, Hello};
@@ -229,36 +226,18 @@ fn planted_bugs_of_rosters_are_noticed() {
 }
 
 #[test]
-fn an_empty_disk_takes_the_place_of_a_lost_one() {
+fn a_member_knows_the_empty_disk_that_it_refuses() {
     let mut machines = Machines::begun();
+    let start = |machines: &Machines| machines.all[1].roster.as_ref().unwrap().starts().last();
+    let seen = |machines: &Machines| machines.all[0].roster.as_ref().unwrap().seen(6_000, NodeId(1));
+    assert_eq!(seen(&machines), DiskKnowledge::Accepted(start(&machines)));
     machines.empty(1);
     machines.start(1);
-    for other in [0, 2] {
-        assert!(machines.meet(other, 1, 5_000).iter().all(Result::is_err));
-    }
-    let members: Vec<NodeId> = (0..3).map(NodeId).collect();
-    let reports = |machines: &Machines, now_ms: u64| -> BTreeMap<NodeId, Report> {
-        let others = machines.all.iter().filter(|machine| machine.id != NodeId(1));
-        let report = |machine: &Machine| Report {
-            peer: machine.roster.as_ref().unwrap().seen(now_ms, NodeId(1)),
-            groups: Vec::new(),
-            decided_anew: 0,
-        };
-        others.map(|machine| (machine.id, report(machine))).collect()
-    };
-    let begin = |reports| Replacement::begin(NodeId(1), &members, &reports);
-    let soon = begin(reports(&machines, 5_999));
-    assert!(matches!(soon, Err(ReplacementError::TooSoon { for_ms: 999, .. })), "{soon:?}");
-    let mut one = reports(&machines, 6_000);
-    one.remove(&NodeId(2));
-    assert_eq!(begin(one).unwrap_err(), ReplacementError::Silent(NodeId(2)));
-    let begun = begin(reports(&machines, 6_000)).expect("all conditions are met");
-    for other in [0, 2] {
-        machines.all[other].roster.as_mut().unwrap().accept(NodeId(1), begun.start());
-        assert!(matches!(reports(&machines, 6_000)[&NodeId(other as u64)].peer, DiskKnowledge::Accepted(_)));
-        assert_eq!(machines.meet(other, 1, 6_000), [Ok(()), Ok(())]);
-    }
-    assert_eq!(machines.standing(1), Participation::Member);
+    assert!(machines.meet(0, 1, 5_000).iter().all(Result::is_err));
+    assert_eq!(
+        seen(&machines),
+        DiskKnowledge::Refused { start: start(&machines), is_new: true, for_ms: 1_000 }
+    );
 }
 
 #[test]

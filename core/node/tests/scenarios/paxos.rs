@@ -5,6 +5,7 @@ use node::{CatalogOp, Op, Options, ReplyBody, WatchEvent};
 use types::{
     Applied, Contract, ErrorCode, Guarantee, Limits, NodeId,
     contract::{Ack, Replication},
+    topology::TopologyChange,
 };
 use wire::{
     PeerBody, PeerMessage,
@@ -17,7 +18,10 @@ use crate::cluster::{Answer, Cluster, get, put};
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 
 fn cluster(limits: Limits) -> Cluster {
-    let mut cluster = Cluster::new(3, limits);
+    with_keyspace(Cluster::new(3, limits))
+}
+
+fn with_keyspace(mut cluster: Cluster) -> Cluster {
     cluster.elect();
     let contract = Contract { replication: Replication::Paxos, ..Contract::default() };
     assert!(created(call(&mut cluster, NodeId(0), "p", Op::Catalog(CatalogOp::Create(contract)))).1);
@@ -146,32 +150,46 @@ fn deleted_keys_leave_nothing_once_every_node_has_heard_of_it() {
     assert_eq!(read(&mut cluster, NodeId(2), "a"), None);
 }
 
+/// Removes a key at revision 4, replaces every disk, and writes the key through a node. Each new disk misses the
+/// floor that is sent when it joins, so the last one has no floor.
+fn put_after_new_disks(mut cluster: Cluster, through: NodeId) -> Outcome {
+    for value in ["a", "b", "c"] {
+        assert!(call(&mut cluster, NodeId(0), "p", put("k", value)).is_ok());
+    }
+    let delete = Op::Command(Command::Delete { key: "k".into(), expect: Expect::Anything });
+    assert!(call(&mut cluster, NodeId(0), "p", delete).is_ok());
+    cluster.run_ms(5_000);
+    assert_eq!(held(&cluster), [0, 0, 0]);
+    let group = cluster.machines[&NodeId(0)].node.known_keyspace_group("p").expect("it exists");
+    for node in NODES {
+        cluster.kill(node);
+        cluster.run_ms(4_000);
+        cluster.deaf = Some((node, group));
+        let change = TopologyChange::ReplaceDisk { node, new_disk: None, accepts_data_loss: false };
+        cluster.change_nodes(NodeId((node.0 + 1) % 3), change).expect("a majority remains");
+        cluster.boot_applicant(node, 0);
+        cluster.run_until("the new disk votes", Cluster::is_settled);
+        cluster.run_ms(1_000);
+        cluster.deaf = None;
+    }
+    assert_eq!(read(&mut cluster, through, "k"), None);
+    outcome(&call(&mut cluster, through, "p", put("k", "d")))
+}
+
 #[test]
 fn revisions_of_a_removed_key_do_not_repeat_although_every_disk_is_replaced() {
     for through in NODES {
-        let mut cluster = cluster(Limits::default());
-        for value in ["a", "b", "c"] {
-            assert!(call(&mut cluster, NodeId(0), "p", put("k", value)).is_ok());
-        }
-        let delete = Op::Command(Command::Delete { key: "k".into(), expect: Expect::Anything });
-        assert!(call(&mut cluster, NodeId(0), "p", delete).is_ok());
-        cluster.run_ms(5_000);
-        assert_eq!(held(&cluster), [0, 0, 0]);
-        for (run, lost) in (1..).zip(NODES) {
-            cluster.kill(lost);
-            for machine in cluster.machines.values_mut() {
-                machine.node.handle(cluster.now, node::Input::DecideAnew { run }).expect("no node fails");
-            }
-            cluster.run_ms(5_000);
-            let now = cluster.now;
-            assert!(cluster.machines.values().all(|machine| machine.node.status(now).decided_anew == run));
-            cluster.boot(lost, storage::MemFiles::new());
-            cluster.run_ms(5_000);
-        }
-        assert_eq!(read(&mut cluster, through, "k"), None);
-        let anew = call(&mut cluster, through, "p", put("k", "d"));
-        assert_eq!(outcome(&anew), Outcome::Put { revision: 5, create_revision: 5, version: 1 });
+        let anew = put_after_new_disks(cluster(Limits::default()), through);
+        assert_eq!(anew, Outcome::Put { revision: 5, create_revision: 5, version: 1 });
     }
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn a_proposer_that_knows_only_its_own_floor_is_noticed() {
+    let cluster = with_keyspace(Cluster::planted(3, Limits::default(), types::Planted::FloorOfProposerOnly));
+    let anew = put_after_new_disks(cluster, NodeId(2));
+    assert!(matches!(anew, Outcome::Put { revision: ..5, .. }), "the bug was not noticed: {anew:?}");
 }
 
 #[test]

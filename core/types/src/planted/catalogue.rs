@@ -153,7 +153,7 @@ catalogue! {
     ReadLeavesRoundOpen,
     /// An acceptor forgets a deleted key, and accepts messages from before the deletion.
     DeletionForgottenAtOnce,
-    /// A proposer continues a removed key's revisions from its own floor, which a new disk lacks.
+    /// A proposer continues a removed key's revisions from its own floor, which a new disk may lack.
     FloorOfProposerOnly,
     /// A peer that was suspected once stays suspected, whatever it sends.
     SuspicionStays,

@@ -3,7 +3,7 @@
 //!
 //! Consensus does not survive that in general. A member that forgets a vote may vote twice, and one
 //! that forgets an entry may help to elect a leader that never had it. An emptied disk, or a copy that lacks a start
-//! that all others know of, may return at any time: the others reject it until an empty disk takes its place
+//! that all others know of, may return at any time: the others reject it until the faults end and it is removed
 //! ([`crate::machine::rosters`]). A disk with false syncs, or one whose log lost its end, cannot be detected. For these
 //! the simulator checks, with every invariant in force, that such a member may safely return once each of the remaining
 //! others
@@ -19,6 +19,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use node::{Participation, Roster};
 use scenario::Fault;
 use storage::MemFiles;
 use types::{GroupId, NodeId, ReplicaId, Role};
@@ -230,7 +231,6 @@ impl World {
         }
         host.forgot = Some(StateBeforeLoss { had, committed, at_us: self.now_us, unsure, back: false });
         host.troubles.clear();
-        host.replacement = None;
         self.counts.add("members_forgot", 1);
         self.start_later(node, SECOND);
     }
@@ -277,8 +277,6 @@ impl World {
         let host = &mut self.hosts[node.0 as usize];
         if let Some(forgot) = host.forgot.as_mut().filter(|forgot| !forgot.back) {
             forgot.back = true;
-            self.repair_later(node);
-            let host = &mut self.hosts[node.0 as usize];
             self.counts.add("forgetful_returned", 1);
             return self.oracle.check_adopted(node, &host.durable);
         }
@@ -299,7 +297,9 @@ impl World {
             let deleted = |group: &GroupId| {
                 running.iter().filter(|(other, _)| *other != id).all(|(_, groups)| !groups.contains(group))
             };
-            let Some(process) = &host.process else { continue };
+            // In an idle cluster, a refused disk may lack no entry.
+            let is_member = host.roster.as_ref().map(Roster::standing) == Some(Participation::Member);
+            let Some(process) = host.process.as_ref().filter(|_| is_member) else { continue };
             let again = forgot.committed.iter().all(|(group, committed)| {
                 let Some(status) = process.node.raft(*group).map(|raft| raft.status()) else {
                     return deleted(group);

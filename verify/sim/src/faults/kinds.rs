@@ -185,7 +185,7 @@ effects! {
         LostTail,
         /// The disk returns to a state some seconds old.
         StaleRestore,
-        /// The machine is lost permanently, or restarts with an empty disk.
+        /// The machine is lost permanently, or restarts with an empty disk, which the others refuse.
         DiskLoss,
     }
     Topology {

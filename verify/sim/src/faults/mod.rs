@@ -198,7 +198,6 @@ impl World {
             Recovery::Sever { from, to } => self.sever(from, to),
             Recovery::Expose(node) => self.expose(node),
             Recovery::Restore(node) => self.restore_image(node),
-            Recovery::Repair(node) => return self.repair(node),
             Recovery::Space(node) => {
                 let host = &mut self.hosts[node.0 as usize];
                 host.full = false;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use node::{Fatal, Node, NodeConfig, Roster, roster::Replacement};
+use node::{Fatal, Node, NodeConfig, Roster};
 use storage::{
     Files, Identity, IdentityError, MemFiles, Store, StoreError, StoreOptions,
     wal::{OpenError, Wal, WalOptions},
@@ -80,8 +80,6 @@ pub struct Host {
     pub(crate) labels: Labels,
     /// Knowledge of the present or last process about the other members' disks.
     pub(crate) roster: Option<Roster>,
-    /// A replacement of the disk that was begun.
-    pub(crate) replacement: Option<Replacement>,
     /// The member's state before it lost acknowledged data.
     pub(crate) forgot: Option<StateBeforeLoss>,
     /// Logs of the disks that the machine has lost.
@@ -148,7 +146,6 @@ impl Host {
             image: None,
             labels: Labels::default(),
             roster: None,
-            replacement: None,
             forgot: None,
             lost_disks: Vec::new(),
             former: Vec::new(),

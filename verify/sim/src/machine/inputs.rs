@@ -63,12 +63,10 @@ impl std::fmt::Display for InputSummary<'_> {
             }
             Input::Standing(standing) => write!(f, "standing: {standing:?}"),
             Input::EmptyPeer { peer, .. } => write!(f, "node {peer} runs on an empty disk"),
-            Input::PeerReplaced(peer) => write!(f, "node {peer} has a new disk"),
             Input::Admitted { replica, founders } => {
                 write!(f, "admitted as replica {replica} of {founders:?}")
             }
             Input::Applicant { node, disk, .. } => write!(f, "node {node} applies with disk {disk}"),
-            Input::DecideAnew { run } => write!(f, "decide all registers anew, run {run}"),
             Input::PeerDown(peer) => write!(f, "peer {peer} down"),
             Input::Client { token, .. } => write!(f, "request {token}"),
             Input::Watch { token, .. } => write!(f, "watch {token}"),

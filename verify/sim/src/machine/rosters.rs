@@ -1,13 +1,8 @@
 //! Records that machines keep of each other's disks, with the same decisions as in servers. Two processes meet
-//! once, as in a handshake, and exchange frames only if both accept the other's disk. Also the operator, who
-//! replaces a lost disk with an empty one.
+//! once, as in a handshake, and exchange frames only if both accept the other's disk. A refused disk stays refused.
+//! Only the operators of a world whose nodes change replace a disk.
 
-use std::collections::BTreeMap;
-
-use node::{
-    Input, NodeConfig, Participation, Roster,
-    roster::{Replacement, ReplacementError, Report},
-};
+use node::{Input, NodeConfig, Participation, Roster};
 use storage::{OwnDisk, PeerRecords, own_disk::check_members};
 use types::{DiskId, NodeId, StartHistory};
 use wire::{Features, Hello};
@@ -15,11 +10,8 @@ use wire::{Features, Hello};
 use crate::{
     checks::invariants::CheckOutcome,
     machine::host::Host,
-    world::{World, event::Recovery, failure::Violation, plan::MS},
+    world::{World, failure::Violation, plan::MS},
 };
-
-/// Interval between two attempts of the operator to repair a machine.
-const REPAIR_EVERY_US: u64 = 200 * MS;
 
 /// The identity stored on a disk, and what the disk records about other disks. Both are lost, copied and restored
 /// with the disk.
@@ -181,99 +173,5 @@ impl World {
     pub(crate) fn is_recognized(&self, node: NodeId) -> bool {
         let host = &self.hosts[node.0 as usize];
         self.hosts.iter().filter(|other| other.id != node && !other.gone).all(|other| host.contradicts(other))
-    }
-
-    /// Acts as the operator of a machine with an empty disk or an old copy, in a world whose nodes are fixed.
-    ///
-    /// # Errors
-    /// If an invariant is broken on the way.
-    pub(crate) fn repair(&mut self, node: NodeId) -> Result<(), Violation> {
-        let number = node.0 as usize;
-        if !self.in_chaos() || self.hosts[number].forgot.is_none() || self.hosts[number].gone {
-            return Ok(());
-        }
-        // The reports of the other nodes are only about the machine's present process once they have met that
-        // process.
-        let met = |other: &NodeId| *other == node || self.has_been_checked(node, *other);
-        let members = self.plan.founders();
-        if self.hosts[number].process.is_none() || !members.iter().all(met) {
-            self.repair_later(node);
-            return Ok(());
-        }
-        let reports = self.reports(node);
-        let found = match self.hosts[number].replacement.take() {
-            Some(begun) => match begun.check(&members, &reports) {
-                Ok(()) => Ok(begun),
-                Err(unmet) => {
-                    let lags = matches!(unmet, ReplacementError::Lags { .. });
-                    self.hosts[number].replacement = lags.then_some(begun);
-                    Err(unmet)
-                }
-            },
-            None => Replacement::begin(node, &members, &reports).inspect(|begun| {
-                // The first check determines the conditions of the replacement; later checks test them.
-                self.hosts[number].replacement = Some(begun.clone());
-            }),
-        };
-        match found {
-            Ok(begun) if self.hosts[number].replacement.is_none() => {
-                let run = begun.start().boot;
-                if reports.values().all(|report| report.decided_anew == run) {
-                    return self.accept(node, &begun);
-                }
-                self.hosts[number].replacement = Some(begun);
-                for other in reports.keys() {
-                    self.input_or_stop(*other, Input::DecideAnew { run })?;
-                }
-            }
-            Ok(_) => {}
-            Err(ReplacementError::HasData(_)) => {
-                self.counts.add("old_copies_emptied", 1);
-                // The next start schedules the operator again.
-                self.empty_disk(node);
-                return Ok(());
-            }
-            Err(ReplacementError::NotRefused(_)) => return Ok(()),
-            Err(_) => {}
-        }
-        self.repair_later(node);
-        Ok(())
-    }
-
-    /// Whether another node has heard the introduction of a machine's present process.
-    fn has_been_checked(&self, node: NodeId, by: NodeId) -> bool {
-        let present = self.hosts[node.0 as usize].roster.as_ref().map(|roster| roster.starts().last());
-        let peers = self.hosts[by.0 as usize].roster.as_ref().map(Roster::peers);
-        let said = peers.and_then(|peers| peers.get(&node)?.said.as_ref()).map(|said| said.starts.last());
-        said.is_some() && said == present
-    }
-
-    pub(crate) fn repair_later(&mut self, node: NodeId) {
-        self.queue
-            .push(self.now_us + REPAIR_EVERY_US, crate::world::event::Event::Recover(Recovery::Repair(node)));
-    }
-
-    fn reports(&self, about: NodeId) -> BTreeMap<NodeId, Report> {
-        let others = self.hosts.iter().filter(|host| host.id != about && !host.paused);
-        let reports = others.filter_map(|host| {
-            let (process, roster) = (host.process.as_ref()?, host.roster.as_ref()?);
-            let status = process.node.status(host.clock.now(self.now_us));
-            Some((host.id, Report::of(&status, roster, self.now_us / MS, about)))
-        });
-        reports.collect()
-    }
-
-    fn accept(&mut self, node: NodeId, begun: &Replacement) -> Result<(), Violation> {
-        for other in (0..self.plan.nodes).map(NodeId).filter(|other| *other != node) {
-            self.input_or_stop(other, Input::PeerReplaced(node))?;
-            let host = &mut self.hosts[other.0 as usize];
-            if let Some(roster) = &mut host.roster {
-                let before = roster.standing();
-                roster.accept(node, begun.start());
-                host.heed(self.now_us, before);
-            }
-        }
-        self.counts.add("disks_replaced", 1);
-        self.meet_all(node)
     }
 }

@@ -161,8 +161,6 @@ pub enum Recovery {
     Expose(NodeId),
     /// An older image of a disk replaces the disk's content.
     Restore(NodeId),
-    /// The operator repairs a machine whose disk the other nodes reject.
-    Repair(NodeId),
     /// A disk has free space again.
     Space(NodeId),
     /// A disk has its usual speed again.

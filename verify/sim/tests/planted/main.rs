@@ -424,8 +424,8 @@ fn installing_a_snapshot_without_its_keys_is_caught() {
 }
 
 /// Proposers and acceptors in keyspaces where majorities decide each key have bugs of their own: a forgotten
-/// promise, an accepted old ballot, a read that does not complete a write, a deletion forgotten too early, revisions
-/// that a new disk repeats. Clients notice each bug.
+/// promise, an accepted old ballot, a read that does not complete a write, a deletion forgotten too early. Clients
+/// notice each bug.
 #[test]
 fn bugs_of_paxos_are_caught() {
     for bug in [
@@ -433,7 +433,6 @@ fn bugs_of_paxos_are_caught() {
         Planted::OldBallotAccepted,
         Planted::ReadLeavesRoundOpen,
         Planted::DeletionForgottenAtOnce,
-        Planted::FloorOfProposerOnly,
     ] {
         let (seed, invariant) = catch(bug);
         assert!(["linearizable", "receipt_is_enough"].contains(&invariant), "{invariant}");

@@ -2,8 +2,8 @@
 //!
 //! A node that lost its disk, or runs on an old copy of it, has forgotten votes and acknowledgements. Each node
 //! therefore remembers the disk and the last start of every peer. A peer on another disk, or on a disk that does not
-//! know that start, is refused. The refused node stops taking part as soon as one peer has notified it, and is accepted
-//! again once the others have recorded its disk (`quorate node replace`).
+//! know that start, is refused. The refused node stops taking part as soon as one peer has notified it, and returns
+//! only on an empty disk, which the cluster admits (`quorate node replace`).
 //!
 //! Guarantee G-DISK: a node on an empty disk or an old copy never regains the right to vote that it had on its original
 //! disk.
@@ -40,7 +40,7 @@ use wire::{Hello, Introduction, joining::InvitationClaim};
 pub use crate::api::participation::Participation;
 pub use admission::TOKEN_REFUSED_MS_MIN;
 pub use mismatch::Mismatch;
-pub use replacement::{DiskKnowledge, GroupReport, REFUSED_MS_MIN, Replacement, ReplacementError, Report};
+pub use replacement::{DiskKnowledge, GroupReport, ReplacementError, Report};
 
 /// Number of peers beyond which the roster keeps no refused hello of a further node.
 const PEERS_MAX: usize = 2 * types::limits::NODES_MAX;
@@ -306,15 +306,6 @@ impl Roster {
                 for_ms: now_ms.saturating_sub(*since_ms),
             },
             (_, _) => known.map_or(DiskKnowledge::Nothing, DiskKnowledge::Accepted),
-        }
-    }
-
-    /// Accepts a peer's replaced disk: this start, on an empty disk, is the peer's from now on. Call it only after
-    /// [`Replacement::check`].
-    pub fn accept(&mut self, peer: NodeId, start: KnownStart) {
-        self.records.known.insert(peer, start);
-        if let Some(disk) = self.peers.get_mut(&peer) {
-            (disk.known, disk.mismatch) = (Some(start), None);
         }
     }
 

@@ -109,10 +109,4 @@ impl RaftGroups {
         let ended = self.sending.on_peer_down(peer);
         self.report_ended(ended);
     }
-
-    /// A peer's disk was replaced by an empty disk: its acknowledgements no longer count.
-    pub fn forget_acknowledged(&mut self, peer: NodeId) {
-        self.groups.values_mut().for_each(|group| group.replica.raft.forget_acknowledged(peer));
-        self.end_snapshots_to(peer);
-    }
 }
