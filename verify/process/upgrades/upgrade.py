@@ -273,6 +273,18 @@ def rolling(options: argparse.Namespace, folder: str, dice: random.Random) -> st
     return summary(cluster)
 
 
+def hold_keeps_the_way_back(servers: Cluster, older: str, new: str) -> None:
+    """The new release refuses node 0 while the pending upgrade is held. That node then runs the older release."""
+    assert servers.ask(0, "PUT", "/v1/upgrade/hold")[0] == 200
+    wait_until("node 0 knows of the hold", lambda: upgrade_of(servers, 0).get("held"))
+    servers.kill(0)
+    servers.binary = new
+    servers.exits_with(0, "the upgrade is held")
+    servers.binary = older
+    servers.start(0).wait_ready()
+    assert servers.ask(1, "DELETE", "/v1/upgrade/hold")[0] == 200
+
+
 def unfinalized(options: argparse.Namespace, folder: str, dice: random.Random) -> str:
     """The last release has taken over from its predecessor, and nobody has finalized that upgrade."""
     older, old = options.releases[-2:]
@@ -281,6 +293,11 @@ def unfinalized(options: argparse.Namespace, folder: str, dice: random.Random) -
         for node in dice.sample(range(NODES), NODES):
             cluster.switch(node, old)
         assert cluster_versions(cluster.servers) == before
+        hold_keeps_the_way_back(cluster.servers, older, options.binary)
+        cluster.switch(0, old)
+        # The last release reads the converted store.
+        for binary in (options.binary, old):
+            cluster.switch(1, binary)
         for node in dice.sample(range(NODES), NODES):
             cluster.switch(node, options.binary)
         finalize_everywhere(cluster)
