@@ -198,9 +198,10 @@ fn a_node_is_idle_only_without_requests_and_silent_peers() {
         Some(until_ms - cluster.now.mono_ms)
     };
     let heartbeat_ms = Timing::default().tick_ms * Timing::default().heartbeat_ticks;
-    wait_for(&mut cluster, |cluster| {
-        [leader, follower].map(|node| idle_ms(cluster, node)) == [Some(heartbeat_ms); 2]
-    });
+    // Each node sends its heartbeats in a round of its own.
+    for node in [follower, leader] {
+        wait_for(&mut cluster, |cluster| idle_ms(cluster, node) == Some(heartbeat_ms));
+    }
 
     cluster.isolate(leader);
     cluster.ask(follower, put("k", "v"), 5_000);

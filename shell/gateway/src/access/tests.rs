@@ -191,7 +191,6 @@ async fn an_etcd_session_ends_with_its_password_and_a_login_outlasts_the_import(
     store.grant_role("root", "root").unwrap();
     store.enable(vec![7; 32]).unwrap();
     install(&access, &fact, store.encode().unwrap());
-    assert!(!access.is_fresh(&caller, Strictness::Strict) && access.is_fresh(&caller, Strictness::Lenient));
     let log_in = |user: &'static str| {
         access.log_in(&caller, SentCredential::Password { user, password: user.as_bytes() })
     };

@@ -22,15 +22,16 @@ fn prepared(seed: u64) -> (MemFiles, Store, Model) {
 }
 
 /// Runs `job` on copies of a prepared disk, and stops it after more and more operations until it succeeds. The
-/// copies are made by repeating the preparation, since equal calls give equal disks.
-fn stop_everywhere(seed: u64, job: &dyn Fn(&mut Store, &mut Model) -> bool) {
+/// copies are made by repeating the preparation and `change`, since equal calls give equal disks.
+fn stop_everywhere(seed: u64, change: &dyn Fn(&mut Store, &mut Model), job: &dyn Fn(&mut Store) -> bool) {
     println!("seed {seed}");
     let (mut kept_old, mut kept_new) = (0, 0);
     for operations in 0.. {
         let (files, mut store, old) = prepared(seed);
         let mut new = old.clone();
+        change(&mut store, &mut new);
         files.halt_after(operations);
-        let succeeded = job(&mut store, &mut new);
+        let succeeded = job(&mut store);
         drop(store);
         files.crash(&mut random(seed ^ operations));
         let store = open(&files).unwrap_or_else(|error| panic!("after {operations} operations: {error}"));
@@ -54,7 +55,7 @@ fn stop_everywhere(seed: u64, job: &dyn Fn(&mut Store, &mut Model) -> bool) {
 #[test]
 fn a_checkpoint_is_all_or_nothing() {
     for seed in 0..2 {
-        stop_everywhere(seed, &|store, model| {
+        let change = |store: &mut Store, model: &mut Model| {
             for (&group, model) in model.iter_mut() {
                 for number in 0..20u64 {
                     let key = format!("key/{number:04}");
@@ -62,8 +63,8 @@ fn a_checkpoint_is_all_or_nothing() {
                     apply(store, model, group, key.as_bytes(), value);
                 }
             }
-            store.begin_checkpoint().unwrap().run().is_ok()
-        });
+        };
+        stop_everywhere(seed, &change, &|store| store.begin_checkpoint().unwrap().run().is_ok());
     }
 }
 
@@ -76,7 +77,7 @@ fn an_install_is_all_or_nothing() {
     let pieces = snapshot(&donor, group).unwrap();
     let position = LogPosition { index: donated.state.applied_index, term: donated.state.applied_term };
     for seed in 0..2 {
-        stop_everywhere(seed, &|store, model| {
+        stop_everywhere(seed, &|_, model| drop(model.insert(group, donated.clone())), &|store| {
             let mut install = || {
                 let mut staging = store.begin_staging(group)?;
                 for piece in &pieces {
@@ -84,9 +85,7 @@ fn an_install_is_all_or_nothing() {
                 }
                 store.begin_install(group, staging, position)?.run()
             };
-            let done = install().is_ok();
-            model.insert(group, donated.clone());
-            done
+            install().is_ok()
         });
     }
 }
