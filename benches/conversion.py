@@ -3,8 +3,8 @@
 
 conversion.py QUORATE OLD [--keys 1000000] [--keep DIR]
 
-The keys have 34 bytes and a random order, and the values have 200 bytes. `quorate upgrade convert` then runs on a copy of
-the directory, none of which is in the operating system's cache. Ends only processes that it started, by pid.
+The keys have 34 bytes and a random order, and the values have 200 bytes. `quorate upgrade convert` then runs on a
+copy of the directory, none of which is in the operating system's cache. Ends only processes that it started.
 """
 
 import argparse
