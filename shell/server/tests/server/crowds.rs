@@ -91,7 +91,7 @@ async fn watches_leave_connections_to_the_writers() {
     send(&node, Method::PUT, "keys/k", json!("written")).await;
     for watch in &mut open {
         let mut text = String::new();
-        while !text.contains("written") {
+        while !text.contains("event: changes") {
             text += &String::from_utf8_lossy(&watch.chunk().await.unwrap().unwrap());
         }
     }

@@ -224,6 +224,7 @@ pub fn entries(count: usize) -> PeerMessage {
 }
 
 pub fn hello(node: u64) -> Hello {
+    let introduction = disks(node, &[0, 1, 2]).introduce(NodeId(0));
     Hello {
         protocol_min: 1,
         protocol_max: 1,
@@ -231,8 +232,8 @@ pub fn hello(node: u64) -> Hello {
         cluster: CLUSTER,
         node: NodeId(node),
         build: "test".into(),
-        boot: 1,
-        introduction: Some(disks(node, &[0, 1, 2]).introduce(NodeId(0))),
+        boot: introduction.starts.last().boot,
+        introduction: Some(introduction),
     }
 }
 
