@@ -286,6 +286,11 @@ impl Node {
         self.directory.get(name).map(|keyspace| keyspace.group)
     }
 
+    /// The contract of a keyspace, if this node knows the keyspace.
+    pub fn known_contract(&self, name: &str) -> Option<types::Contract> {
+        self.directory.get(name).map(|keyspace| keyspace.contract)
+    }
+
     /// For each keyspace with data from a reshard: the group of its first shard, and the first group that had the data.
     pub fn origins(&self) -> impl Iterator<Item = (GroupId, GroupId)> {
         self.directory.values().filter_map(|own| Some((own.group, GroupId(own.lineage?.origin?))))

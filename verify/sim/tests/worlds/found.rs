@@ -50,6 +50,11 @@ const FOUND: &[(&str, u64, &str)] = &[
     ("swarm/swarm_degrade_standby", 210, "a voter degraded although a standby node in reach knew the leader"),
     ("swarm/swarm", 698, "a lost payment that another client's retry brought back was reported as a surplus"),
     ("swarm/swarm_jobs", 1236, "a shard on its way to four replicas was judged by the zones of three"),
+    (
+        "degrade/degrade_lost_disk",
+        7,
+        "a replica was expected to degrade while its contract had said `reject`",
+    ),
 ];
 
 #[test]

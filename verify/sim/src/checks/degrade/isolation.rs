@@ -69,7 +69,9 @@ impl World {
         // A node that joins or leaves accepts no provisional writes.
         let stays = members.is_some_and(|members| members.voters.contains(&own.own_replica()))
             && own.topology().state_of(own.own_replica()) == Some(NodeState::Active);
-        if is_beside_leader || has_new_peer || has_quorum || !stays || !is_member(host) {
+        // The contract can change while only this shard lacks a leader. The wait then begins again.
+        let may_degrade = own.known_contract(NAME).is_some_and(|it| it.on_partition == OnPartition::Degrade);
+        if is_beside_leader || has_new_peer || has_quorum || !stays || !is_member(host) || !may_degrade {
             contact.excused_us = now_us;
         }
         let is_degraded = own.degraded(group).is_some();
@@ -90,15 +92,8 @@ impl World {
                 )
             });
         }
-        if awake_since(contact.excused_us) <= wait_us + NOTICE_US {
-            return Ok(());
-        }
-        let since_us = std::mem::replace(&mut contact.excused_us, now_us);
-        let known = own.known_keyspaces().unwrap_or_default();
-        let must = known
-            .iter()
-            .any(|known| known.name == NAME && known.contract.on_partition == OnPartition::Degrade);
-        require(!must, || {
+        let since_us = contact.excused_us;
+        require(awake_since(since_us) <= wait_us + NOTICE_US, || {
             Violation::liveness(
                 "cut_off_replicas_degrade",
                 format!("node {node} group {group} is cut off since {since_us} us"),
