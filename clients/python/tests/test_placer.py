@@ -27,7 +27,7 @@ def test_a_balanced_keyspace_is_shown_and_steered(endpoints: list[str]) -> None:
 
 def test_only_a_data_node_that_has_joined_and_stays_gets_calls() -> None:
     states = [("voter", False), ("learner", False), ("learner", False), ("learner", True), ("leaving", True)]
-    common = {"state": "active", "peer": None, "zone": None}
+    common = {"state": "active", "peer": None, "zone": None, "reachable": True, "progress": 1}
     nodes = [
         {"node": node, "http": f"n{node}:1", "membership": membership, "changing": changing, **common}
         for node, (membership, changing) in enumerate(states)
