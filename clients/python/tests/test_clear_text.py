@@ -29,7 +29,8 @@ def test_loopback_needs_no_tls_but_listed_nodes_do(monkeypatch: pytest.MonkeyPat
     named = ["http://127.0.0.2:1", "http://localhost:1", "http://[::1]:1"]
     node = {"state": "active", "peer": None, "zone": None, "membership": "voter"}
     node |= {"reachable": True, "changing": False, "progress": 1}
-    script(monkeypatch, ok(nodes=[{**node, "node": 0, "http": "node.test:2"}, {**node, "node": 1, "http": "[::1]:2"}]))
+    nodes = [{**node, "node": 0, "http": "node.test:2"}, {**node, "node": 1, "http": "[::1]:2"}]
+    script(monkeypatch, ok(nodes=nodes, changing=False, progress=1))
     client = Client(named, credentials=SECURED)
     client.refresh_nodes()
     assert client.current_endpoints == [*named, "https://node.test:2", "http://[::1]:2"]

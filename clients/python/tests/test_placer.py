@@ -32,4 +32,5 @@ def test_only_a_data_node_that_has_joined_and_stays_gets_calls() -> None:
         {"node": node, "http": f"n{node}:1", "membership": membership, "changing": changing, **common}
         for node, (membership, changing) in enumerate(states)
     ]
-    assert NodeList.parse({"nodes": nodes, "data_nodes": [2, 3, 4]}).endpoints("http") == ["http://n0:1", "http://n2:1"]
+    listed = NodeList.parse({"nodes": nodes, "changing": True, "progress": 0, "data_nodes": [2, 3, 4]})
+    assert listed.endpoints("http") == ["http://n0:1", "http://n2:1"]

@@ -70,7 +70,8 @@ def test_standby_nodes_are_used_only_if_named_or_near() -> None:
     common = {"state": "active", "peer": None, "membership": "learner"}
     common |= {"reachable": True, "changing": False, "progress": 1}
     nodes = [{**common, "node": node, "http": f"node:{node}", "zone": zone} for node, zone in enumerate("abcc")]
-    listed = NodeList.parse({"nodes": nodes, "data_nodes": [0, 1, 2, 3], "standby_nodes": [1, 2, 3]})
+    roles = {"data_nodes": [0, 1, 2, 3], "standby_nodes": [1, 2, 3]}
+    listed = NodeList.parse({"nodes": nodes, "changing": False, "progress": 1, **roles})
     assert listed.endpoints("http") == ["http://node:0"]
     assert listed.endpoints("http", ["http://node:3"], "b") == ["http://node:0", "http://node:1", "http://node:3"]
 
@@ -79,7 +80,7 @@ def test_a_named_node_stays_in_use_while_a_switch_demotes_it() -> None:
     common = {"state": "active", "peer": None, "zone": None, "membership": "leaving", "changing": True}
     common |= {"reachable": True, "progress": 1}
     nodes = [{**common, "node": node, "http": f"node:{node}"} for node in range(3)]
-    listed = NodeList.parse({"nodes": nodes, "demoted_nodes": [0, 1]})
+    listed = NodeList.parse({"nodes": nodes, "changing": True, "progress": 0, "demoted_nodes": [0, 1]})
     assert listed.endpoints("http", ["http://node:1", "http://node:2"]) == ["http://node:1"]
 
 
