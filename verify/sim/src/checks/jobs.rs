@@ -342,7 +342,11 @@ impl JobChecker<'_> {
         };
         let passing = earlier().filter(|(_, it)| !it.is_repeated && it.times_us.start >= job.appended_us.end);
         let Some(passed_us) = passing.map(|(_, it)| it.times_us.end).min() else { return };
-        for (other, attempt) in earlier().filter(|(_, it)| self.runs(&it.job).next().is_none()) {
+        // A take reads the ends of other shards' partitions first, so an earlier take may not see the job.
+        let sees_job = |it: &Attempt| !self.may_have_shards || it.times_us.start >= job.appended_us.end;
+        for (other, attempt) in
+            earlier().filter(|(_, it)| sees_job(it) && self.runs(&it.job).next().is_none())
+        {
             let previous =
                 other.previous(attempt).filter(|it| self.is_certain(&(it.times_us.start..times_us.end)));
             if let Some(ready_us) =

@@ -150,7 +150,9 @@ impl World {
             if let Some(entry) = write.entries.iter().find(|entry| !is_readable(&entry.data)) {
                 let (group, index): (GroupId, u64) = (write.group, entry.index);
                 return Err(broken(format!(
-                    "node {node} writes group {group} entry {index} under version {version}"
+                    "node {node} writes group {group} entry {index} under version {version}: {:?}, which is {:?}",
+                    entry.data,
+                    decode_entry(&entry.data)
                 )));
             }
         }
