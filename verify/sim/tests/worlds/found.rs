@@ -51,6 +51,12 @@ const FOUND: &[(&str, u64, &str)] = &[
     ("swarm/swarm", 698, "a lost payment that another client's retry brought back was reported as a surplus"),
     ("swarm/swarm_jobs", 1236, "a shard on its way to four replicas was judged by the zones of three"),
     (
+        "swarm/swarm",
+        865,
+        "a take that had read a partition's end before an append was held to the job's turn",
+    ),
+    ("swarm/swarm", 889, "a field that release 0.7.0 writes was taken for a newer format"),
+    (
         "degrade/degrade_lost_disk",
         7,
         "a replica was expected to degrade while its contract had said `reject`",
