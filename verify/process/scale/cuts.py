@@ -208,6 +208,9 @@ def without_cut(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         ran = cluster.run("restore", file, "--keyspace", "default", "--as", "copy")
         assert ran.returncode == 1 and "--accept-partial" in ran.stderr, ran
         assert restored(cluster, file, "--accept-partial") == expected
+        # A backup with `--read eventual` is not complete, so it is not reported.
+        assert cluster.admin("GET", "/v1/backup/last").get("completed_ms") is None
+        cluster.admin("PUT", "/v1/backup/last")
         wait_until("the status warns", lambda: warning in str(cluster.run("status")))
         cluster.admin("PUT", f"{BANK}/streams/orders", {"partitions": GROWN.shards})
         for partition in range(GROWN.shards):
