@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use types::{LeaseId, Receipt, limits::RANGE_ITEMS_MAX};
 
-use super::{HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt};
+use super::{HttpProblem, RequestState, body, fence, idempotency, keys, options, params, path, receipt};
 use crate::route::{
     Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
     parameters::{
@@ -106,6 +106,7 @@ async fn grant(
 async fn keep_alive(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (keyspace, id) = lease(&uri, "/keepalive")?;
     params::Query::of(&uri)?.end("none")?;
+    fence::of(&headers)?;
     let (LiveLease { ttl_ms, remaining_ms, .. }, receipt) =
         ask(&state, &headers, keyspace, id, LeaseQuery::KeepAlive { id }).await?;
     let renewal = LeaseRenewal { id: in_body(id), ttl_ms, remaining_ms, receipt: receipt::in_body(&receipt) };

@@ -370,6 +370,7 @@ async fn a_guard_is_enforced_or_refused() {
         (Method::PUT, "/v1/keyspaces/orders", fence),
         (Method::POST, "/v1/keyspaces/default/txn", condition),
         (Method::POST, "/v1/batch", condition),
+        (Method::POST, "/v1/keyspaces/default/leases/4000000000000001/keepalive", ("quorate-fence", "job")),
     ];
     for (method, path, guard) in unguarded {
         let refused = send(&node, method, path, &[guard], "{}".into()).await;
