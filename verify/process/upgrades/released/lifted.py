@@ -27,6 +27,9 @@ LIFTED = [
     LiftedRefusal("manual", "docs/reference/http-api.md:93", '"next":"757365722f32.', "cursors have a position"),
     LiftedRefusal("manual", "docs/reference/http-api.md:111", '"next":"r757365722f3100.', "cursors have a position"),
     LiftedRefusal(
+        "manual", "docs/reference/http-api.md:119", '"next":null,"position":', "each list shows its position"
+    ),
+    LiftedRefusal(
         "python_tests",
         "tests.test_jobs.test_a_refused_reject_fails_the_attempt",
         "'dead': 1",
