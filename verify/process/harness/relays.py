@@ -126,14 +126,16 @@ class Relays:
         """Returns the address at which each node reaches each node. `listeners` are the nodes' real addresses.
 
         A node announces its own address, and its peers dial that address if their relay fails. So a founder's own
-        address is a port that refuses connections.
+        address is a port that refuses connections. A joined node also dials a founder at the address that another
+        founder has configured, so that address must be shared.
         """
-        ports = {}
+        ports, has_joiners = {}, any(node not in founders for node in range(len(listeners)))
         for sender, receiver in itertools.product(range(len(listeners)), repeat=2):
             if sender != receiver:
                 host, port = listeners[receiver].rsplit(":", 1)
                 link = self.links[sender, receiver] = self.link((host, int(port)))
-                ports[sender, receiver] = link.port
+                is_shared = has_joiners and sender in founders and receiver in founders
+                ports[sender, receiver] = self._shared_port(receiver, pids) if is_shared else link.port
             elif receiver in founders:
                 closed = socket.socket()
                 closed.bind(("127.0.0.1", 0))
@@ -144,7 +146,7 @@ class Relays:
         return {pair: f"127.0.0.1:{port}" for pair, port in ports.items()}
 
     def _shared_port(self, receiver: int, pids: Pids) -> int:
-        """All peers dial a joined node at one address. This port passes each connection to the link of its sender."""
+        """Returns a port that several peers dial. It passes each connection to the link of its sender."""
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             if link := self.links.get((await asyncio.to_thread(sender_of, writer, pids()), receiver)):
