@@ -24,7 +24,7 @@ import harness
 from disaster_recovery.lost_disks import apply_plan, destroy, make_plan, wait_output
 from disaster_recovery.region_cluster import EAST, WEST, RegionCluster
 from harness.api_clients import Client, key_path
-from harness.cluster import WAIT_S, Cluster, Timeout, wait_until
+from harness.cluster import FLOOR_VERSION, WAIT_S, Cluster, Timeout, wait_until
 from harness.relays import Relays
 from membership.topology_cluster import with_spares
 
@@ -109,10 +109,13 @@ def old_release(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         raise harness.NotRun("--old names no binary")
     relays = Relays()
     with with_spares(options.old, folder, relays=relays) as cluster:
+        cluster.wait_version(FLOOR_VERSION)
         cluster.cli("put", "key", "value", "--ack", "all")
         relays.split([0])
         cluster.kill(0)
         cluster.binary = os.path.abspath(options.binary)
+        # A new node of release 0.7.0 begins with an old store.
+        cluster.cli("upgrade", "convert", "--data-dir", cluster.data_dir(0))
         make_plan(cluster, [0], "--lost", "1,2")
         apply_plan(cluster, 0)
         write(cluster.start(0), "new", [0])

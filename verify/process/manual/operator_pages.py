@@ -22,7 +22,7 @@ from typing import Any
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
-from harness.cluster import WAIT_S, wait_until
+from harness.cluster import FLOOR_VERSION, WAIT_S, wait_until
 from harness.configuration import make_certificates
 from harness.machines import AS_TERMINAL, COMMAND_SECONDS, Machines
 from manual.docs_commands import ROOT, replay
@@ -159,6 +159,7 @@ def after_loss(page: str, *, is_running: bool) -> harness.Part:
 
     def part(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         with with_spares(options.old or options.binary, folder) as cluster:
+            cluster.wait_version(FLOOR_VERSION)
             cluster.cli("put", "greeting", "hello", "--ack", "all")
             cluster.stop()
             cluster.binary = options.binary
@@ -168,6 +169,9 @@ def after_loss(page: str, *, is_running: bool) -> harness.Part:
             if is_running:
                 cluster.start(0)
                 wait_until("node 0 runs", lambda: cluster.status(0))
+            elif options.old:
+                # A new node of release 0.7.0 begins with an old store.
+                cluster.cli("upgrade", "convert", "--data-dir", cluster.data_dir(0))
 
             def execute(command: str) -> subprocess.CompletedProcess[str]:
                 if command.startswith("quorate get"):
