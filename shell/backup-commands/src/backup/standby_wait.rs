@@ -93,6 +93,16 @@ pub async fn check_patiently(client: &Client, name: &str) -> Result<(), Failure>
     }
 }
 
+/// Ends only once an obstacle has lasted for [`GIVE_UP_AFTER`], or the cluster does not respond.
+pub async fn lasting_obstacle(client: &Client, name: &str) -> Failure {
+    loop {
+        sleep(ASK_EVERY).await;
+        if let Err(failure) = check_patiently(client, name).await {
+            return failure;
+        }
+    }
+}
+
 /// The failure for a known obstacle.
 pub fn hopeless(name: &str, obstacle: &str) -> Failure {
     let message = format!("the standby side cannot store the new shards of keyspace {name}: {obstacle}");

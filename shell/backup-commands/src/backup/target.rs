@@ -244,11 +244,14 @@ impl Target {
             if !self.skips_standby {
                 standby_wait::check_patiently(&self.client, name).await?;
             }
-            let Err(error) =
-                self.writer.keyspace(name).prepare_pause(number, self.skips_standby).send().await
-            else {
-                return Ok(());
+            // The call's own retries last for a minute, and the standby side may fail meanwhile.
+            let call = self.writer.keyspace(name).prepare_pause(number, self.skips_standby);
+            let obstacle = Box::pin(standby_wait::lasting_obstacle(&self.client, name));
+            let prepared = tokio::select! {
+                prepared = call.send() => prepared,
+                failure = obstacle, if !self.skips_standby => return Err(failure),
             };
+            let Err(error) = prepared else { return Ok(()) };
             if !(error.is_temporary() && self.has_standby().await.unwrap_or(false)) {
                 return Err(error.into());
             }
