@@ -249,7 +249,7 @@ def obstacles(options: argparse.Namespace, folder: str, _dice: Random) -> str:
                 cli.fails(
                     f"keyspace reshard shop --shards 2 {flag}", "nothing was changed", f"node {nodes[0]} has only"
                 )
-        cli.fails("restore empty.qbk --keyspace shop --replace --shards 2", "no keys were changed")
+        cli.fails("restore empty.qbk --keyspace shop --replace --shards 2", "nothing was changed", "to spare")
         equal(site.keys("shop"), {"kept": b"x"})
     return "an etcd client or a full disk prevents a reshard, and a restore then deletes nothing"
 
