@@ -52,12 +52,13 @@ def store_mib(directory: Path) -> float:
     return sum(file.stat().st_blocks for file in files) * 512 / MIB
 
 
-def convert(binary: str, directory: Path, keys: int) -> None:
+def convert(binary: str, filled: Path, directory: Path, keys: int) -> None:
+    shutil.copytree(filled, directory)
     for path in directory.iterdir():
         with path.open("rb") as file:
             os.fsync(file)
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    before, began = store_mib(directory), time.monotonic()
+    before, began = store_mib(filled), time.monotonic()
     command = [binary, "upgrade", "convert", "--data-dir", str(directory)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         _, status, used = os.wait4(process.pid, 0)
@@ -80,7 +81,7 @@ def main() -> None:
         filled = options.keep or Path(folder, "filled")
         if not filled.exists():
             fill(options.old, folder, options.keys, filled)
-        convert(options.binary, shutil.copytree(filled, Path(folder, "copy")), options.keys)
+        convert(options.binary, filled, Path(folder, "copy"), options.keys)
 
 
 if __name__ == "__main__":
