@@ -123,6 +123,8 @@ def minority_login(options: argparse.Namespace, scratch: str, _dice: Random) -> 
     relays = Relays()
     with with_users(options.binary, scratch, nodes=3, relays=relays) as cluster:
         assert cluster.root
+        # The default ends a cut-off node's weak reads before the browser has opened the stream.
+        cluster.admin("PATCH", "/v1/access", {"stale_s": 24 * 60 * 60})
         with harness.check("paxos") as paxos:
             cluster.create_keyspace("registers", {"replication": "paxos"})
         cluster.admin("PUT", "/v1/keyspaces/default/streams/events", {})
