@@ -104,7 +104,8 @@ impl Collector for LatencyTable {
             Some(&Unit::Seconds),
             MetricType::Histogram,
         )?;
-        let ends = (0..BUCKETS - 1).map(|index| (FIRST_BUCKET_US << index) as f64 / 1e6).chain([f64::MAX]);
+        let ends =
+            (0..BUCKETS - 1).map(|index| (FIRST_BUCKET_US << index) as f64 / 1e6).chain([f64::INFINITY]);
         for (name, latencies) in &keyspaces {
             for api in Api::ALL {
                 let (sum_us, counts) = latencies.by_api[api as usize].read();
