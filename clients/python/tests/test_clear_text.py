@@ -27,7 +27,7 @@ def test_http_is_refused_beyond_loopback(host: str, credentials: Credentials) ->
 
 def test_loopback_needs_no_tls_but_listed_nodes_do(monkeypatch: pytest.MonkeyPatch) -> None:
     named = ["http://127.0.0.2:1", "http://localhost:1", "http://[::1]:1"]
-    node = {"state": "active", "peer": None, "zone": None, "membership": "voter"}
+    node: dict[str, object] = {"state": "active", "peer": None, "zone": None, "membership": "voter"}
     node |= {"reachable": True, "changing": False, "progress": 1}
     nodes = [{**node, "node": 0, "http": "node.test:2"}, {**node, "node": 1, "http": "[::1]:2"}]
     script(monkeypatch, ok(nodes=nodes, changing=False, progress=1))

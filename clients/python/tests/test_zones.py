@@ -67,7 +67,7 @@ def test_the_argument_or_the_environment_names_the_zone(
 
 
 def test_standby_nodes_are_used_only_if_named_or_near() -> None:
-    common = {"state": "active", "peer": None, "membership": "learner"}
+    common: dict[str, object] = {"state": "active", "peer": None, "membership": "learner"}
     common |= {"reachable": True, "changing": False, "progress": 1}
     nodes = [{**common, "node": node, "http": f"node:{node}", "zone": zone} for node, zone in enumerate("abcc")]
     roles = {"data_nodes": [0, 1, 2, 3], "standby_nodes": [1, 2, 3]}
@@ -77,7 +77,13 @@ def test_standby_nodes_are_used_only_if_named_or_near() -> None:
 
 
 def test_a_named_node_stays_in_use_while_a_switch_demotes_it() -> None:
-    common = {"state": "active", "peer": None, "zone": None, "membership": "leaving", "changing": True}
+    common: dict[str, object] = {
+        "state": "active",
+        "peer": None,
+        "zone": None,
+        "membership": "leaving",
+        "changing": True,
+    }
     common |= {"reachable": True, "progress": 1}
     nodes = [{**common, "node": node, "http": f"node:{node}"} for node in range(3)]
     listed = NodeList.parse({"nodes": nodes, "changing": True, "progress": 0, "demoted_nodes": [0, 1]})
