@@ -27,11 +27,13 @@ def copy(language: str, scratch: str, clients: Path = CLIENTS, examples: Path = 
     return folder
 
 
-def build_typescript(folder: Path) -> None:
+def build_typescript(folder: Path, *flags: str) -> None:
     """Compiles a project with the client's tools. `.ci/run typescript` installs them."""
     tools = CLIENTS / "typescript/node_modules"
     programs.need("node", str(tools / ".bin/tsc"))
-    programs.prepare([str(tools / ".bin/tsc"), "--typeRoots", str(tools / "@types"), "--types", "node"], cwd=folder)
+    programs.prepare(
+        [str(tools / ".bin/tsc"), "--typeRoots", str(tools / "@types"), "--types", "node", *flags], cwd=folder
+    )
 
 
 def build_go(folder: Path) -> str:

@@ -129,7 +129,9 @@ def build_programs(
     """Returns the page's command for each compiled program, with the command that runs this test's build."""
     built = {CARGO_RUN: shlex.quote(rust)}
     if (examples / "go/examples" / name).exists():
-        client_copies.build_typescript(client_copies.copy("typescript", scratch, clients, examples))
+        # A released client's own source was written for the types of an earlier Node.js.
+        flags = [] if clients == CLIENTS else ["--noCheck"]
+        client_copies.build_typescript(client_copies.copy("typescript", scratch, clients, examples), *flags)
         go_examples = client_copies.copy("go", scratch, clients, examples) / "examples"
         for program in programs_of(name):
             node = f"node clients/typescript/dist/examples/{program}.js"
