@@ -28,11 +28,13 @@ func main() {
 	balance, paid, amount := "balance", "paid", "30"
 	unchanged := quorate.TxnCompareAnyOf{Key: &balance, Target: "mod_revision", Result: "equal", Value: revision}
 	covered := quorate.TxnCompareAnyOf10{Key: &balance, Target: "number", Result: "greater", Value: 29}
+	charge := quorate.NewNullableTxnOpOneOf1Increment(&quorate.TxnOpOneOf1Increment{Key: &balance, By: -30})
+	record := quorate.NewNullableTxnOpOneOfPut(&quorate.TxnOpOneOfPut{Key: &paid, Value: &amount})
 	payment := quorate.Txn{
 		Compares: []quorate.TxnCompare{{TxnCompareAnyOf: &unchanged}, {TxnCompareAnyOf10: &covered}},
 		Then: []quorate.TxnOp{
-			{TxnOpOneOf1: quorate.NewTxnOpOneOf1(quorate.TxnOpOneOf1Increment{Key: &balance, By: -30})},
-			{TxnOpOneOf: quorate.NewTxnOpOneOf(quorate.TxnOpOneOfPut{Key: &paid, Value: &amount})},
+			{TxnOpOneOf1: quorate.NewTxnOpOneOf1(*charge)},
+			{TxnOpOneOf: quorate.NewTxnOpOneOf(*record)},
 		},
 	}
 	request := api.RunTransaction(ctx, "default").QuorateFence(os.Args[3]).Txn(payment)
