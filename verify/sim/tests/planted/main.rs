@@ -383,7 +383,12 @@ fn losing_a_lease_that_was_to_be_kept_is_caught() {
 /// The wall clock jumps, and leases end too early.
 #[test]
 fn counting_leases_by_the_wall_clock_is_caught() {
-    is_caught(Planted::LeasesByWallClock, "leases_live_as_long_as_promised");
+    let (bug, mut left_out) = (Planted::LeasesByWallClock, OmittedInvariants::NOTHING);
+    // A jump backwards also makes leases end too late.
+    left_out.leave_out("leases_end_soon").expect("there is one");
+    let found = find(bug, 0..SEEDS_MAX, left_out).expect("there is such a scenario").expect("it is caught");
+    assert_eq!(found.invariant, "leases_live_as_long_as_promised");
+    passes_without(bug, found.seed);
 }
 
 /// A node cuts off the damaged end of its log, then votes and leads without the entries that it had acknowledged.
