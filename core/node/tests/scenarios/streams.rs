@@ -31,6 +31,10 @@ pub fn batches(answer: &Answer) -> Result<Vec<Bytes>, Refusal> {
 
 /// A cluster with a stream, which checkpoints often; its leader; a follower.
 fn with_stream(ack: Option<Ack>) -> (Cluster, NodeId, NodeId) {
+    with_contract(Contract { segment_bytes: 16 * 1024, ack, ..Contract::default() })
+}
+
+fn with_contract(contract: Contract) -> (Cluster, NodeId, NodeId) {
     let limits = Limits {
         segment_bytes: 256 * 1024,
         log_bytes_per_checkpoint: 16 * 1024,
@@ -40,7 +44,7 @@ fn with_stream(ack: Option<Ack>) -> (Cluster, NodeId, NodeId) {
     };
     let mut cluster = Cluster::new(3, limits);
     let leader = cluster.elect();
-    let contract = Box::new(Contract { segment_bytes: 16 * 1024, ack, ..Contract::default() });
+    let contract = Box::new(contract);
     cluster.call(leader, change(Change::Create { stream: "s".into(), contract })).unwrap();
     cluster.run_ms(100);
     (cluster, leader, NodeId((leader.0 + 1) % 3))
@@ -120,6 +124,23 @@ fn damaged_and_missing_files_are_repaired_and_trimmed_ones_removed() {
     cluster.call(leader, change(Change::Trim { at: Partition::new("s", 0), before: None })).unwrap();
     cluster.run_ms(2_500);
     assert!(cluster.machines.values().all(|machine| segments(&machine.files).is_empty()));
+}
+
+#[test]
+fn a_block_that_readers_want_in_parts_is_read_once_and_its_damage_is_never_served() {
+    let (mut cluster, leader, _) =
+        with_contract(Contract { segment_bytes: 64 * 1024, ..Contract::default() });
+    (0..3).for_each(|_| fill(&mut cluster, leader));
+    let all = batches(&cluster.call(leader, fetch(0, 0))).unwrap();
+    assert_eq!(batches(&cluster.call(leader, fetch(1, 0))).unwrap(), all[1..]);
+    let disk = cluster.machines[&leader].files.clone();
+    segments(&disk)[..2].iter().for_each(|name| disk.flip(name, 10_000, 1));
+
+    // Only the first block was wanted in part, so the fetch ends before the second.
+    let kept = batches(&cluster.call(leader, fetch(2, 0))).unwrap();
+    assert!((10..20).contains(&kept.len()) && kept == all[2..2 + kept.len()], "{} batches", kept.len());
+    cluster.run_ms(500);
+    assert_eq!(batches(&cluster.call(leader, fetch(2, 0))).unwrap(), all[2..]);
 }
 
 #[test]

@@ -155,4 +155,27 @@ impl BlockRead {
             format!("{} at byte {}", file_name(self.group, self.block.file), self.block.position)
         })
     }
+
+    /// The verified block, if [`BlockRead::load_and_keep`] has recently read it.
+    pub fn kept(&self) -> Option<Bytes> {
+        self.files.recent().get(self.group, self.block)
+    }
+
+    /// Like [`BlockRead::load`], for a block that readers are likely to want again.
+    ///
+    /// # Errors
+    /// As for [`BlockRead::load`].
+    pub fn load_and_keep(&self) -> Result<Vec<Bytes>, String> {
+        if let Some(whole) = self.kept() {
+            return Ok(vec![whole]);
+        }
+        let pieces = self.load()?;
+        // A batch of the tail would keep the larger buffer in which it has arrived.
+        if self.tail.is_empty()
+            && let [whole] = &pieces[..]
+        {
+            self.files.recent().add(self.group, self.block, whole);
+        }
+        Ok(pieces)
+    }
 }

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 use types::GroupId;
 
-use super::{Block, block_key};
+use super::{Block, block_key, recent::RecentBlocks};
 use crate::{DiskError, File, Files, StoreError, store::view::View};
 
 /// Most files that a checkpoint has open. It writes them all before it syncs the first, so that they share commits of
@@ -50,6 +50,7 @@ pub struct SegmentFiles {
     naming: Mutex<()>,
     /// This lock is never held during disk I/O.
     state: Mutex<State>,
+    recent: Mutex<RecentBlocks>,
 }
 
 #[derive(Debug, Default)]
@@ -74,11 +75,16 @@ impl SegmentFiles {
             files,
             naming: Mutex::default(),
             state: State { has_leftovers, ..State::default() }.into(),
+            recent: Mutex::default(),
         }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn recent(&self) -> MutexGuard<'_, RecentBlocks> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn open_or_create(&self, group: GroupId, file: u64) -> Result<Arc<dyn File>, DiskError> {

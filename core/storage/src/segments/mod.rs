@@ -8,6 +8,7 @@
 
 mod block;
 mod directory;
+mod recent;
 mod tails;
 
 use bytes::Bytes;

@@ -59,6 +59,17 @@ fn jobs_with_different_keys_keep_their_order() {
 }
 
 #[test]
+fn one_fetch_reads_the_adjacent_jobs_of_different_keys() {
+    let replica = queue(&[Fair(true)]);
+    let value = "x".repeat(1_000);
+    (0..200).for_each(|number| replica.append(&[record(&number.to_string(), Some(&value))], Codec::None));
+    assert_eq!(take(&replica, 1).len(), 1);
+    replica.fetch_ms.set(100);
+    let before_ms = replica.now_ms();
+    assert_eq!((offsets(&take(&replica, 100)), replica.now_ms() - before_ms), (Vec::from_iter(1..101), 100));
+}
+
+#[test]
 fn a_take_without_a_choice_between_keys_has_one_entry() {
     let replica = queue(&[]);
     add(&replica, "-----");

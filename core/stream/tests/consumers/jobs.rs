@@ -163,8 +163,8 @@ fn a_take_on_a_slow_disk_answers_with_some_jobs_and_the_others_lose_no_attempt()
     assert_eq!(takes, [1, 2, 3, 4, 5].map(|offset| vec![(offset, 2)]));
 }
 
-#[test]
-fn two_fetches_read_the_scattered_jobs_of_a_take() {
+/// A queue whose ready jobs lie in every second of 40 batches, and these jobs.
+fn with_scattered_jobs() -> (Replica, Vec<Job>) {
     let replica = with_jobs(1, Contract::default());
     let batch = vec![NewRecord { key: None, ..record("", Some(&"x".repeat(200))) }; 200];
     (0..40).for_each(|_| replica.append(&batch, Codec::None));
@@ -177,9 +177,32 @@ fn two_fetches_read_the_scattered_jobs_of_a_take() {
     }
     report(&replica, &scattered, &JobAction::Release);
     replica.fetch_ms.set(100);
+    (replica, scattered)
+}
+
+#[test]
+fn two_fetches_read_the_scattered_jobs_of_a_take() {
+    let (replica, scattered) = with_scattered_jobs();
     let before_ms = replica.now_ms();
     let jobs = work(&replica, &Work { bytes: 4 << 20, ..request(100) });
     assert_eq!((offsets(&jobs), replica.now_ms() - before_ms), (offsets(&scattered), 200));
+}
+
+#[test]
+fn two_fetches_read_the_scattered_batches_of_a_share_consumer() {
+    let (replica, scattered) = with_scattered_jobs();
+    let sources = vec![JobSource { stream: at().stream, bounds: None }];
+    let take = Some(Take { sources, max: 100, holder: request(1).holder, is_repeated: false });
+    let change = JobChange::Work { reports: Vec::new(), lease_ms: 1_000, take };
+    let (worked, _) = replica.change(Change::Jobs { group: "g".into(), change }).worked().unwrap();
+    let mut budget = jobs::BatchBudget { max_bytes: 4 << 20, used_bytes: 0, record_bytes: 100 };
+    let before_ms = replica.now_ms();
+    let read =
+        done(jobs::read_batches(&replica, "g", worked.taken, &mut budget)).unwrap().remove(0).1.unwrap();
+    let firsts = read.batches.iter().map(|bytes| batch::Header::parse(bytes).unwrap().base_offset);
+    assert_eq!(Vec::from_iter(firsts.map(|first| first + 6)), offsets(&scattered));
+    assert_eq!(Vec::from_iter(read.spans.iter().map(|span| span.offsets.start)), offsets(&scattered));
+    assert_eq!(replica.now_ms() - before_ms, 200);
 }
 
 #[test]

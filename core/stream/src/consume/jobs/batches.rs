@@ -5,13 +5,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{give_back, skip, undo};
+use super::{give_back, places::BatchSizes, records::ResponseBudget, skip, undo};
 use crate::{
-    FetchPart, JobSpan, Partition, PartitionJobs, Refusal,
+    JobSpan, Partition, PartitionJobs, Refusal,
     batch::{BatchError, RecordReader},
     consume::{
         Streams,
-        scan::{StoredBatch, fetch_one, unreadable},
+        scan::{StoredBatch, unreadable},
     },
 };
 
@@ -78,31 +78,47 @@ struct BatchReader<'a> {
 impl BatchReader<'_> {
     async fn read<S: Streams>(&mut self, streams: &S, budget: &mut BatchBudget) -> Result<(), S::Error> {
         let PartitionJobs { at, stream_id, spans } = self.jobs;
-        while let Some(span) = spans.iter().find(|span| span.offsets.end > self.next) {
-            let offset = self.next.max(span.offsets.start);
+        let mut sizes = BatchSizes::default();
+        while let Some(first) = self.unread() {
             let room = budget.max_bytes.saturating_sub(budget.used_bytes);
-            let max_bytes = room.min((span.offsets.end - offset) * budget.record_bytes + SPARE_BYTES);
+            let max_bytes = room.min((first.end - first.start) * budget.record_bytes + SPARE_BYTES);
             if room == 0 && budget.used_bytes > 0 {
                 break;
             }
-            let fetched =
-                match fetch_one(streams, FetchPart { at: at.clone(), offset, max_bytes }, 0, true).await? {
+            let later = spans.iter().map(|span| span.offsets.clone()).filter(|it| it.start >= first.end);
+            let limits = ResponseBudget { records: u64::MAX, bytes: room as usize };
+            let fetch = sizes.fetch(at, (first.start, max_bytes), || later, limits);
+            let starts = Vec::from_iter(fetch.parts.iter().map(|part| part.offset));
+            let results = streams.fetch(fetch).await?;
+            sizes.note(&results);
+            for (start, result) in starts.into_iter().zip(results) {
+                // A part may have ended before its jobs. The batches must stay in order, so the next fetch begins there.
+                let Some(unread) = self.unread().filter(|unread| unread.start >= start) else { break };
+                let fetched = match result {
                     // The next take finds the jobs removed.
-                    Err(Refusal::OutOfRange { .. }) => break,
+                    Err(Refusal::OutOfRange { .. }) => return Ok(()),
                     Ok(fetched) if fetched.id != *stream_id => Err(Refusal::Recreated(at.stream.clone())),
                     fetched => fetched,
                 };
-            self.next = offset;
-            for batch in StoredBatch::all(fetched?).map_err(unreadable)? {
-                if !self.add(streams, batch, budget).await? {
-                    return Ok(());
+                self.next = unread.start;
+                for batch in StoredBatch::all(fetched?).map_err(unreadable)? {
+                    if batch.header.end() > self.next && !self.add(streams, batch, budget).await? {
+                        return Ok(());
+                    }
                 }
             }
-            if self.next == offset {
+            if self.next <= first.start {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// The rest of the first span that is not read to its end.
+    fn unread(&self) -> Option<Range<u64>> {
+        let spans = &self.jobs.spans;
+        let span = spans.get(spans.partition_point(|span| span.offsets.end <= self.next))?;
+        Some(self.next.max(span.offsets.start)..span.offsets.end)
     }
 
     /// Moves past a batch, unless the response needs it and has no room.

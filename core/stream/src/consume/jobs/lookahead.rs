@@ -69,6 +69,12 @@ impl Lookahead {
         later.into_iter().map(|(offsets, _)| offsets).collect()
     }
 
+    /// The end of the spans that follow an offset without a gap. Jobs of different keys have a span each.
+    pub fn end_of_adjacent(&self, end: u64) -> u64 {
+        let later = self.overlapping(&(end..u64::MAX));
+        later.iter().fold(end, |end, (own, _)| if own.start <= end { own.end } else { end })
+    }
+
     /// Decodes the batches that were fetched for the offset `from`. Keeps the content of the offset `current`, if they
     /// have it, and as much of the later reads as the budget can use.
     pub fn decode(
@@ -87,11 +93,12 @@ impl Lookahead {
             let offsets = batch.header.base_offset..batch.header.end();
             let is_wanted =
                 |(own, number): &(Range<u64>, usize)| own.start < wanted_end && *number >= current.0;
-            if !self.overlapping(&offsets).iter().any(is_wanted) {
+            let last_wanted = self.overlapping(&offsets).iter().rev().find(|&span| is_wanted(span));
+            let Some(own_end) = last_wanted.map(|(own, _)| own.end) else {
                 self.keep_hole(next..offsets.start, current);
                 next = offsets.end;
                 continue;
-            }
+            };
             let mut reader = RecordReader::new(&batch.bytes)?;
             while let Some(record) = reader.read()? {
                 if record.offset < next {
@@ -100,6 +107,10 @@ impl Lookahead {
                 self.keep_hole(next..record.offset, current);
                 if record.offset >= wanted_end {
                     return Ok(());
+                }
+                if record.offset >= own_end {
+                    next = offsets.end;
+                    break;
                 }
                 next = record.offset + 1;
                 if let Some(position) = self.position(record.offset).filter(|position| *position >= current) {

@@ -5,6 +5,7 @@ mod dead_letters;
 mod inspect;
 mod keys;
 mod lookahead;
+mod places;
 mod records;
 mod round;
 mod waiter;

@@ -2,16 +2,19 @@
 
 use std::ops::Range;
 
-use super::lookahead::{Found, Lookahead};
+use super::{
+    lookahead::{Found, Lookahead},
+    places::BatchSizes,
+};
 use crate::{
-    Fetch, FetchPart, JobSpan, Partition, Refusal,
-    batch::{Header, Record},
-    consume::{PageLimits, Streams, mismatch, read::BYTES_PER_RECORD, scan::unreadable},
-    limits::FETCH_BYTES_MAX,
+    JobSpan, Partition, Refusal,
+    batch::Record,
+    consume::{PageLimits, Streams, mismatch, scan::unreadable},
 };
 
-/// Most places of a partition that one fetch reads. Each may cost a whole block of memory.
-const FETCH_PARTS_MAX: usize = 32;
+/// Most bytes that are fetched on a guess, before a batch has shown the size of the records. That is one block, which the
+/// node keeps in memory for the next take.
+const GUESSED_BYTES_MAX: u64 = 128 * 1024;
 
 /// A job with its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,8 +51,7 @@ pub(super) struct SpanReader<'a> {
     at: &'a Partition,
     stream_id: u64,
     ahead: Lookahead,
-    /// The largest batch so far, by which the next fetch sizes its parts.
-    largest: Option<Header>,
+    sizes: BatchSizes,
     /// Whether only the records that are decoded already are read.
     pub is_late: bool,
     /// Offsets that will never have a record. The last may reach beyond its span, so one step closes a whole gap.
@@ -63,7 +65,7 @@ impl<'a> SpanReader<'a> {
             at,
             stream_id,
             ahead: Lookahead::new(spans),
-            largest: None,
+            sizes: BatchSizes::default(),
             is_late: false,
             holes: Vec::new(),
         }
@@ -105,37 +107,13 @@ impl<'a> SpanReader<'a> {
         (next, Ok(Ok(())))
     }
 
-    /// The parts of a fetch for some offsets. Most takes need one fetch. Jobs that keys or retries have scattered need a
-    /// second, which has a part for each further place.
-    fn parts(&self, Range { start, end }: Range<u64>, budget: ResponseBudget) -> Vec<FetchPart> {
-        let part = |offset, max_bytes| FetchPart { at: self.at.clone(), offset, max_bytes };
-        let records = (end - start).min(budget.records) as usize;
-        let mut parts =
-            vec![part(start, PageLimits { records, bytes: budget.bytes, wait_ms: 0 }.fetch_bytes())];
-        let Some(largest) = self.largest else { return parts };
-        let batch_bytes = largest.bytes as u64;
-        let record_bytes = batch_bytes.div_ceil(u64::from(largest.last_offset_delta) + 1);
-        let reaches = |part: &FetchPart, offset: u64| {
-            offset
-                .checked_sub(part.offset)
-                .is_some_and(|gap| gap < part.max_bytes.max(batch_bytes) / record_bytes)
-        };
-        let mut bytes = parts[0].max_bytes.max(batch_bytes);
-        for offsets in self.ahead.missing_after(start) {
-            if parts.iter().any(|part| reaches(part, offsets.start)) {
-                continue;
-            }
-            // Only the first part of a fetch may exceed its limit, so the others need room for a batch.
-            let own_bytes = (offsets.end - offsets.start).min(budget.records).saturating_mul(record_bytes);
-            let max_bytes = own_bytes.max(batch_bytes + batch_bytes / 4).max(BYTES_PER_RECORD as u64);
-            bytes = bytes.saturating_add(max_bytes);
-            let is_full = parts.len() == FETCH_PARTS_MAX || parts.len() as u64 >= budget.records;
-            if is_full || bytes > budget.bytes as u64 {
-                break;
-            }
-            parts.push(part(offsets.start, max_bytes));
-        }
-        parts
+    /// The bytes to fetch for some offsets, and for the spans that directly follow them.
+    fn bytes_for(&self, offsets: &Range<u64>, budget: ResponseBudget) -> u64 {
+        let records = (self.ahead.end_of_adjacent(offsets.end) - offsets.start).min(budget.records);
+        // The records vary in size, and the first batch may begin before them.
+        let estimate = records.saturating_mul(2 * self.sizes.record_bytes());
+        let limits = PageLimits { records: records as usize, bytes: budget.bytes, wait_ms: 0 };
+        limits.fetch_bytes().min(estimate.max(GUESSED_BYTES_MAX))
     }
 
     async fn fetch<S: Streams>(
@@ -144,18 +122,17 @@ impl<'a> SpanReader<'a> {
         offsets: Range<u64>,
         budget: ResponseBudget,
     ) -> Result<Result<(), Refusal>, S::Error> {
-        let (current, parts) = (offsets.start, self.parts(offsets, budget));
-        let starts = Vec::from_iter(parts.iter().map(|part| part.offset));
-        let fetch = Fetch { parts, min_bytes: 1, wait_ms: 0, max_bytes: FETCH_BYTES_MAX, committed: true };
+        let (current, max_bytes) = (offsets.start, self.bytes_for(&offsets, budget));
+        let fetch =
+            self.sizes.fetch(self.at, (current, max_bytes), || self.ahead.missing_after(current), budget);
+        let starts = Vec::from_iter(fetch.parts.iter().map(|part| part.offset));
         let results = streams.fetch(fetch).await?;
-        let first = match results.first() {
-            Some(Ok(first)) if first.id == self.stream_id => first,
+        match results.first() {
+            Some(Ok(first)) if first.id == self.stream_id => self.sizes.note(&results),
             Some(Ok(_)) => return Ok(Err(Refusal::Recreated(self.at.stream.clone()))),
             Some(Err(refusal)) => return Ok(Err(refusal.clone())),
             None => return Err(mismatch()),
-        };
-        let headers = first.batches.iter().filter_map(|batch| Header::parse(batch).ok());
-        self.largest = headers.chain(self.largest).max_by_key(|header| header.bytes);
+        }
         let mut ahead = std::mem::take(&mut self.ahead);
         let decode = move || {
             // The failure of a later part shows again when its span is read.

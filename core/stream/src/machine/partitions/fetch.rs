@@ -47,8 +47,12 @@ struct Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Source {
     Memory(Vec<Bytes>),
-    /// A block, and the offset at which it ends.
-    Disk(BlockRead, u64),
+    /// A block, and the offset at which it ends. If the fetch wants only a part of it, another is likely to want the rest.
+    Disk {
+        read: BlockRead,
+        end: u64,
+        is_partial: bool,
+    },
 }
 
 /// Finds the blocks of a fetch, without reading segments.
@@ -103,7 +107,7 @@ impl Search<'_> {
                 {
                     return false;
                 }
-                self.add(&mut part, &row);
+                self.add(&mut part, &row, useful_max);
                 next = row.span.end;
                 next < until && self.has_room(useful_max)
             })?;
@@ -124,7 +128,7 @@ impl Search<'_> {
         blocks == 0 || useful_bytes < useful_max && bytes < FETCH_BYTES_MAX && blocks < BLOCKS_MAX
     }
 
-    fn add(&mut self, part: &mut Part, BlockRow { block, span }: &BlockRow) {
+    fn add(&mut self, part: &mut Part, BlockRow { block, span }: &BlockRow, useful_max: u64) {
         part.fetched.appended_ms.get_or_insert(span.wall_ms_at(part.from));
         let read = self.store.block(self.group, *block);
         let from = part.from.max(span.start);
@@ -140,7 +144,12 @@ impl Search<'_> {
             }
             None => {
                 let bytes = u64::from(block.bytes);
-                (Source::Disk(read, span.end), bytes, span.before(from, bytes - 1))
+                let is_partial = from > span.start || self.located.useful_bytes + bytes > useful_max;
+                let source = match read.kept() {
+                    Some(whole) => Source::Memory(vec![whole]),
+                    None => Source::Disk { read, end: span.end, is_partial },
+                };
+                (source, bytes, span.before(from, bytes - 1))
             }
         };
         part.sources.push(source);
@@ -193,7 +202,7 @@ impl LocatedBlocks {
     /// Whether [`LocatedBlocks::load`] reads files.
     pub fn reads_disk(&self) -> bool {
         let mut sources = self.parts.iter().flatten().flat_map(|part| &part.sources);
-        sources.any(|source| matches!(source, Source::Disk(..)))
+        sources.any(|source| matches!(source, Source::Disk { .. }))
     }
 
     /// Whether a fetch that waits for `min_bytes` can be answered now.
@@ -252,17 +261,19 @@ impl Part {
         for source in self.sources {
             let pieces = match source {
                 Source::Memory(batches) => batches,
-                Source::Disk(read, end) => match read.load() {
-                    Ok(pieces) => pieces,
-                    #[cfg(feature = "planted")]
-                    Err(_) if has_bug!(DamageEndsSegment) => {
-                        return Ok(crate::planted::cut_off(fetched, self.from));
+                Source::Disk { read, end, is_partial } => {
+                    match if is_partial { read.load_and_keep() } else { read.load() } {
+                        Ok(pieces) => pieces,
+                        #[cfg(feature = "planted")]
+                        Err(_) if has_bug!(DamageEndsSegment) => {
+                            return Ok(crate::planted::cut_off(fetched, self.from));
+                        }
+                        Err(place) if fetched.batches.is_empty() => {
+                            return Err(Refusal::Damaged(format!("{place}, with the offsets below {end},")));
+                        }
+                        Err(_) => break,
                     }
-                    Err(place) if fetched.batches.is_empty() => {
-                        return Err(Refusal::Damaged(format!("{place}, with the offsets below {end},")));
-                    }
-                    Err(_) => break,
-                },
+                }
             };
             for mut piece in pieces {
                 while !piece.is_empty() {
