@@ -148,7 +148,8 @@ func (d *dispatcher) takeJobs() {
 				take.streams, take.limit, batch = d.streams.next(), max(1, d.free()), d.outbox.drain()
 			}
 			d.isTakingNow = len(batch) > 0
-			isIdle := len(d.running)+len(d.ready) == 0 && d.outbox.size() == len(batch)
+			// A request with results is answered at once, so only a request without any proves that no job is ready.
+			isIdle := len(d.running)+len(d.ready)+d.outbox.size()+len(batch) == 0
 			isLast = d.options.UntilIdle && isIdle && !take.isRepeated
 		})
 		if take.limit == 0 {

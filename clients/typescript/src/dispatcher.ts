@@ -169,7 +169,8 @@ export class Dispatcher implements Holder {
 
       const batch = this.#outbox.drain();
       sentAt = performance.now();
-      const isIdle = this.#running.size + this.#ready.size === 0 && this.#outbox.size === batch.length;
+      // A request with results is answered at once, so only a request without any proves that no job is ready.
+      const isIdle = this.#running.size + this.#ready.size + this.#outbox.size + batch.length === 0;
       const isLast = untilIdle && isIdle && !isRepeated;
       const waitMs = batch.length > 0 || isLast ? 0 : longestMs;
       const take = { streams: this.#streams.next(), max, waitMs, id, isRepeated };

@@ -261,10 +261,26 @@ fn the_work_of_a_failed_reader_goes_to_another_request() {
     let result = change(&replica, JobChange::Work { reports: Vec::new(), lease_ms: 1_000, take: Some(lost) });
     let (worked, key_work) = result.unwrap().worked().unwrap();
     assert_eq!((worked.taken.len(), key_work.offers.len()), (0, 1));
-    assert_eq!(entries(&replica, || assert_eq!(take(&replica, 1), [])), 0);
+    assert_eq!(work(&replica, &Work { wait_ms: 1, ..request(1) }), []);
     assert_eq!(counts(&replica).flow.unlabelled, 1);
-    replica.pass(1_000);
-    assert_eq!(finish(&replica, 1), "a");
+    // A request without a wait must not say that no job is ready, so it outlasts the other reader.
+    assert_eq!((finish(&replica, 1), replica.now_ms()), ("a".to_owned(), 1_001));
+}
+
+#[test]
+fn no_request_finds_the_queue_idle_while_a_blocked_backlog_hides_a_job() {
+    let replica = queue(&[]);
+    set(&replica, Some('a'), &[Paused(true)]);
+    set(&replica, Some('b'), &[Paused(true)]);
+    add(&replica, &format!("{}c", "ab".repeat(2_000)));
+    replica.command_ms.set(300);
+    let ask = |_| done(jobs::work(&replica, &request(1), || std::future::ready(()))).unwrap();
+    let (earlier, decided) = (0..20).map(ask).enumerate().find(|(_, result)| !result.is_undecided).unwrap();
+    assert!(earlier > 0, "one request has read all keys");
+    assert_eq!(keys(&decided.jobs), "c");
+    replica.command_ms.set(0);
+    report(&replica, &decided.jobs, JobAction::Ack);
+    assert_eq!(ask(0), jobs::WorkResult::default());
 }
 
 #[test]

@@ -299,7 +299,9 @@ class Dispatch[J: TakenJob]:
             self._reporter_sends = not is_taker
             del self._results[: len(results)]
             self._results_are_sent, document["results"] = True, [result.document for result in results]
-        is_last = self.settings.until_idle and bool(take.get("max")) and not self._is_busy and "repeated" not in take
+        # A request with results is answered at once, so only a request without any proves that no job is ready.
+        is_alone = not (results or transactions or self._is_busy)
+        is_last = self.settings.until_idle and bool(take.get("max")) and is_alone and "repeated" not in take
         return Exchange(document, results, transactions, now, is_last)
 
     @property

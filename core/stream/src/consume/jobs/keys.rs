@@ -1,11 +1,14 @@
 //! The requests about the keys of jobs. No entry reads a record, so a node reads the keys, and sends them as [`Labels`].
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 
 use super::{ask, change_jobs, inspect::unread, source_of};
 use crate::{
-    ChangeResult, FetchPart, FetchedBatches, JobAnswer, JobChange, JobKey, JobQuery, JobSource, KeyCursor,
-    KeyRun, KeyState, LabelCursor, Labels, Partition, Refusal, Taker, WaitReason, Worked,
+    ChangeResult, FetchPart, FetchedBatches, FlowState, JobAnswer, JobChange, JobKey, JobQuery, JobSource,
+    KeyCursor, KeyRun, KeyState, LabelCursor, Labels, Partition, QueueState, Refusal, Taker, WaitReason,
+    Worked,
     batch::{BatchError, RecordReader},
     consume::{
         Streams, mismatch,
@@ -21,6 +24,27 @@ const STEP_BYTES: u64 = 1024 * 1024;
 const STEPS_MAX: usize = 8;
 /// Time after which a worker's request reads no further keys, in milliseconds. The next request continues.
 const LABELLING_MS_MAX: u64 = 50;
+
+/// The ends of the partitions when a request first saw that their jobs need labels, by the numbers of source and
+/// partition. Later jobs do not count, or a blocked key's producer would keep the request from ever finding no job.
+#[derive(Default)]
+pub(super) struct AwaitedLabels(BTreeMap<(usize, u32), u64>);
+
+impl AwaitedLabels {
+    /// Whether a job could start once the queues know its key, or has just become ready by that.
+    pub fn may_hide_jobs(&mut self, queues: &[Vec<QueueState>], flows: &[FlowState]) -> bool {
+        let mut may_hide_jobs = false;
+        for (source, (queues, flow)) in queues.iter().zip(flows).enumerate() {
+            for queue in queues.iter().filter(|_| flow.needs_labels && flow.reason.is_none()) {
+                let end = *self.0.entry((source, queue.partition)).or_insert(queue.bounds.stable);
+                let lacks_labels = flow.unlabelled > 0 || queue.next < end && !flow.is_full;
+                let has_ready_key = flow.keys[WaitReason::Worker as usize] > 0;
+                may_hide_jobs |= (lacks_labels || has_ready_key) && (queue.ready > 0 || queue.is_busy);
+            }
+        }
+        may_hide_jobs
+    }
+}
 
 /// The takes of an entry that has offered cursors.
 #[derive(Clone, Debug)]

@@ -137,7 +137,7 @@ pub async fn work_together<S: Streams>(
 
 /// Divides the result of a round, which may have left jobs that it could not deliver or did not know.
 fn divide(whole: WorkResult, may_have_more: bool, works: &[Work]) -> Vec<Share> {
-    let WorkResult { outcomes, mut jobs, mut removed, is_limited, unavailable } = whole;
+    let WorkResult { outcomes, mut jobs, mut removed, is_limited, unavailable, is_undecided: _ } = whole;
     let mut outcomes = outcomes.into_iter();
     let share = |work: &Work| {
         let mut result = WorkResult::default();

@@ -2,9 +2,9 @@
 //! the take depends on keys that the queue lacks, a second entry brings these keys, and takes the jobs.
 
 use super::{
-    Job, Waiter, append_dead_letters, change_jobs, give_back,
-    keys::{OfferedTakes, begin_labels, take_with_labels},
-    queues,
+    Job, Waiter, append_dead_letters, await_jobs, change_jobs, give_back,
+    keys::{AwaitedLabels, OfferedTakes, begin_labels, take_with_labels},
+    queues_with_flow,
     records::{ResponseBudget, SpanReader},
     skip, source_of, undo,
 };
@@ -62,6 +62,9 @@ pub struct WorkResult {
     pub removed: u64,
     /// Whether a partition gives no new jobs, because too many are open.
     pub is_limited: bool,
+    /// Whether a request without a wait and without results has no job, although the keys of some jobs are still unread.
+    /// An empty response would tell its worker that no job is ready.
+    pub is_undecided: bool,
     /// The partitions that gave no jobs because of a stopped shard.
     pub unavailable: Vec<UnavailablePartition>,
 }
@@ -164,13 +167,32 @@ impl<'a, S: Streams> Request<'a, S> {
         let mut waiter = Waiter::default();
         let mut has_declared = false;
         let mut takes = 0;
+        // A worker that ends when it is idle learns that from such a request.
+        let must_decide = max > 0 && work.wait_ms == 0 && !work.is_busy();
+        let (mut awaited, mut is_over) = (AwaitedLabels::default(), false);
         loop {
             let sources = self.sources().await?;
             // A busy worker causes an entry in any case. So does a repetition, whose jobs are running and not ready.
             if self.has_entry || !(work.is_busy() || work.is_repeated) {
-                let queues = queues(self.streams, group, sources.clone()).await?;
+                let (queues, flows) = queues_with_flow(self.streams, group, sources.clone()).await?;
                 self.result.is_limited = queues.iter().flatten().any(|queue| queue.is_limited);
+                let may_hide_jobs = must_decide && awaited.may_hide_jobs(&queues, &flows);
+                if is_over {
+                    self.result.is_undecided = may_hide_jobs;
+                    return Ok(());
+                }
                 if !waiter.finds_jobs(&queues, max) {
+                    if may_hide_jobs {
+                        // Another request is reading the keys.
+                        match (until_ms + OFFERS_MS_MAX).saturating_sub(self.streams.now_ms()) {
+                            0 => {
+                                self.result.is_undecided = true;
+                                return Ok(());
+                            }
+                            left_ms => await_jobs(self.streams, &work.streams, &queues, left_ms).await?,
+                        }
+                        continue;
+                    }
                     let left_ms = until_ms.saturating_sub(self.streams.now_ms());
                     if left_ms == 0 || max == 0 {
                         return Ok(());
@@ -193,7 +215,8 @@ impl<'a, S: Streams> Request<'a, S> {
             let owes_take = std::mem::take(&mut self.owes_take);
             let is_late = !owes_take && self.streams.now_ms().saturating_sub(until_ms) >= OFFERS_MS_MAX;
             let is_drained = max == 0 || work.is_busy() && leased == 0;
-            if !self.result.jobs.is_empty() || is_drained || takes == OFFERS_MAX || is_late {
+            is_over = takes == OFFERS_MAX || is_late;
+            if !self.result.jobs.is_empty() || is_drained || is_over && !must_decide {
                 return Ok(());
             }
         }

@@ -93,8 +93,15 @@ async fn work(state: RequestState, call: Call, body: Body) -> Result<Response, H
     let (transacted, worked) = join(transactions.run(&call, &node, work.lease_ms), working).await;
     let after_transactions =
         |problem: HttpProblem| problem.after_effects(transactions::may_have_effects(&transacted));
-    let WorkResult { outcomes, jobs, removed, is_limited, unavailable } =
+    let WorkResult { outcomes, jobs, removed, is_limited, is_undecided, unavailable } =
         worked.map_err(failed).map_err(after_transactions)?;
+    if is_undecided {
+        let detail =
+            "no job was taken, but one may be ready: the queue is still reading the keys of its jobs";
+        let next_step =
+            "send the request again; `unlabelled` in `quorate jobs show` counts the remaining jobs";
+        return Err(Problem::not_applied(ErrorCode::Unavailable, detail, next_step).into());
+    }
     let receipt = whole_receipt(&call, &access, &transacted)
         .await
         .map_err(HttpProblem::from)
