@@ -63,3 +63,21 @@ async fn keys_are_limited_paused_listed_and_cancelled() {
     actions.dedup();
     assert_eq!(actions, ["pause jobs", "cancel jobs of key"], "{log}");
 }
+
+#[tokio::test]
+async fn the_audit_log_has_an_operators_changes_of_single_jobs() {
+    let (cluster, _) = Cluster::single(1);
+    cluster.run(0, "stream create hooks --groups senders").await;
+    cluster.run(0, "stream protect hooks").await;
+    cluster.run(0, "stream put hooks job").await;
+    // A record precedes its call, also if the job is in another state.
+    for command in ["run", "return", "cancel"] {
+        cluster.output(&format!("jobs {command} senders hooks --offset 0")).await;
+    }
+    let log = cluster.run(0, "audit --json").await;
+    let records = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let resource = "job 0/0 of group senders of stream hooks in keyspace default";
+    let allowed = records.filter(|it| it["resource"] == resource && it["outcome"] == "allowed");
+    let actions = Vec::from_iter(allowed.map(|it| it["action"].clone()));
+    assert_eq!(actions, ["run job", "return dead jobs", "cancel job"], "{log}");
+}

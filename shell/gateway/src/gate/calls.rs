@@ -160,12 +160,8 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
             Change::DeleteOffsets { .. } => ("delete offsets", true),
             Change::DeleteGroup { .. } => ("delete group", true),
             Change::Declare { .. } => ("declare group", true),
-            // A full disk may need a pause, or the end of a limit.
-            Change::Jobs { change: JobChange::SetFlow { changes, .. }, .. } => match changes[..] {
-                [FlowChange::Paused(true)] => ("pause jobs", true),
-                [FlowChange::Paused(false)] => ("resume jobs", true),
-                _ => ("limit jobs", true),
-            },
+            // A full disk may need each of these to drain its queues.
+            Change::Jobs { change, .. } => (job_action(change)?, true),
             _ => return None,
         },
         Command::Put { .. }
@@ -180,6 +176,30 @@ fn administrative_command(command: &Command) -> Option<(&'static str, bool)> {
         | Command::Restore { .. }
         | Command::Provisional(_)
         | Command::StreamTxn { .. } => return None,
+    })
+}
+
+/// The audit log's name of an operator's change of jobs; `None` for the changes of workers.
+fn job_action(change: &JobChange) -> Option<&'static str> {
+    Some(match change {
+        JobChange::SetFlow { changes, .. } => match changes[..] {
+            [FlowChange::Paused(true)] => "pause jobs",
+            [FlowChange::Paused(false)] => "resume jobs",
+            _ => "limit jobs",
+        },
+        JobChange::Run { .. } => "run job",
+        JobChange::Cancel { .. } => "cancel job",
+        JobChange::Return { .. } => "return dead jobs",
+        JobChange::Configure { .. } => "configure group",
+        // The steps of a key's cancellation share one record.
+        JobChange::CancelKey { .. }
+        | JobChange::Work { .. }
+        | JobChange::WorkTogether { .. }
+        | JobChange::Label(_)
+        | JobChange::Skip { .. }
+        | JobChange::AppendLetter { .. }
+        | JobChange::RetryWithoutLetter { .. }
+        | JobChange::Begin { .. } => return None,
     })
 }
 
@@ -227,14 +247,26 @@ pub(super) fn resource(request: &Request) -> String {
             Some(
                 Change::Reset { group, .. }
                 | Change::DeleteOffsets { group, .. }
-                | Change::DeleteGroup { group },
+                | Change::DeleteGroup { group }
+                | Change::Jobs { group, change: JobChange::Configure { .. } },
             ),
         ) => format!("group {group} in {keyspace}"),
         (_, Some(Change::Declare { group, streams })) => {
             format!("group {group} of stream {} in {keyspace}", streams.join(", "))
         }
-        (_, Some(Change::Jobs { group, change: JobChange::SetFlow { stream, key, .. } })) => {
-            queue_resource(&request.keyspace, group, stream, key.as_ref())
+        (_, Some(Change::Jobs { group, change })) => {
+            let queue = |stream: &str, key| queue_resource(&request.keyspace, group, stream, key);
+            match change {
+                JobChange::SetFlow { stream, key, .. } => queue(stream, key.as_ref()),
+                JobChange::Run { at, offset } | JobChange::Cancel { at, offset, .. } => {
+                    format!("job {}/{offset} of {}", at.partition, queue(&at.stream, None))
+                }
+                JobChange::Return { stream, job: Some((partition, offset)) } => {
+                    format!("job {partition}/{offset} of {}", queue(stream, None))
+                }
+                JobChange::Return { stream, job: None } => queue(stream, None),
+                _ => keyspace,
+            }
         }
         _ => keyspace,
     }
