@@ -47,6 +47,20 @@ async fn a_test_runs_its_workers_and_skips_their_waits() {
 }
 
 #[tokio::test]
+async fn a_test_skips_the_snooze_of_a_key() {
+    let server = Server::start_binary(env!("CARGO_BIN_EXE_quorate")).unwrap();
+    let shop = server.keyspace().await.unwrap();
+    shop.stream("hooks").create(&Contract::new()).await.unwrap();
+    shop.stream("hooks").append(NewRecord::new("17").key("acme")).await.unwrap();
+    let snooze = |job: Job| async move { job.snooze_key(Duration::from_secs(3_600)).await };
+    let worker = || shop.group("senders").worker(["hooks"]);
+    assert!(server.workers().with(worker(), snooze).run_until_idle().await.unwrap().is_empty());
+    assert_eq!(server.skip_waits(&shop).await.unwrap(), 1);
+    let fail = |_: Job| ready(Err::<(), _>("it has run"));
+    assert_eq!(server.workers().with(worker(), fail).run_until_idle().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
 async fn each_keyspace_is_empty_and_the_node_ends_with_its_handle() {
     let server = Server::start_binary(env!("CARGO_BIN_EXE_quorate")).unwrap();
     for _ in 0..2 {

@@ -23,6 +23,8 @@ use crate::{
 
 /// Interval at which [`Server::skip_waits`] checks that a record was appended.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The reasons for a key's wait that [`Server::skip_waits`] ends.
+const KEY_WAITS: [&str; 2] = ["snooze", "breaker"];
 
 /// The workers of a program, with their handlers.
 ///
@@ -125,7 +127,8 @@ impl Server {
     }
 
     /// Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
-    /// ready. Schedules keep their times: [`Stream::run_schedule`] appends their records.
+    /// ready. Schedules keep their times: [`Stream::run_schedule`] appends their records. The call also closes the keys'
+    /// breakers, but their pauses and limits stay.
     ///
     /// # Errors
     /// If the node does not respond.
@@ -165,6 +168,13 @@ async fn skip_backoffs(group: &Group) -> Result<usize, Error> {
     let mut count = 0;
     for queue in group.queues().await?.queues {
         let stream = queue.stream.as_str();
+        if queue
+            .flow
+            .as_ref()
+            .is_some_and(|flow| KEY_WAITS.iter().any(|reason| flow.keys.contains_key(*reason)))
+        {
+            wake_keys(group, stream).await?;
+        }
         let jobs = all(
             |after| group.jobs(stream, JobState::Retrying, after).into_future(),
             |page| (page.jobs, page.next),
@@ -175,6 +185,16 @@ async fn skip_backoffs(group: &Group) -> Result<usize, Error> {
         }
     }
     Ok(count)
+}
+
+async fn wake_keys(group: &Group, stream: &str) -> Result<(), Error> {
+    let keys = all(|after| group.keys(stream, after).into_future(), |page| (page.keys, page.next)).await?;
+    for state in keys.iter().filter(|state| KEY_WAITS.contains(&state.reason.as_str())) {
+        if let Some(key) = state.key.bytes.as_deref() {
+            group.resume(stream, Some(key)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The items of all pages of a list.
