@@ -8,6 +8,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::strict::object;
 
+/// The texts that the server decodes as base64. The unused bits of the last character before the padding must be 0.
+pub const BASE64_PATTERN: &str =
+    "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
+
 /// Bytes as a string if they are valid UTF-8, otherwise as `{"base64": "..."}`. Requests may use either form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Text(pub Vec<u8>);
@@ -23,11 +27,7 @@ impl From<&[u8]> for Text {
 #[schemars(inline)]
 struct InBase64 {
     /// The bytes, in base64.
-    // The unused bits of the last character before the padding must be 0.
-    #[schemars(
-        pattern(r"^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$"),
-        extend("contentEncoding" = "base64")
-    )]
+    #[schemars(pattern(BASE64_PATTERN), extend("contentEncoding" = "base64"))]
     base64: String,
 }
 
@@ -112,5 +112,5 @@ pub mod optional_base64 {
 /// Schema of a request's optional field such as `value_base64`, for `#[schemars(schema_with)]`. The field stays a
 /// `String` until the server decodes it, so that an error can name the field's path.
 pub fn base64_schema(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({"type": "string", "contentEncoding": "base64", "pattern": "^([A-Za-z0-9+/]{4})*$"})
+    json_schema!({"type": "string", "contentEncoding": "base64", "pattern": BASE64_PATTERN})
 }

@@ -3,6 +3,7 @@
 use axum::{body::Body, http::Method, response::Response};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use gateway::streams::{NodeStreams, age_ms, cancel_key};
+use quorate_api::binary::BASE64_PATTERN;
 use quorate_api::streams::{
     self as api, CancelKeyRequest, JOB_KEYS_MAX, JobKeyPage, JobKeyState, KeyCancelled, WAIT_REASONS,
 };
@@ -46,7 +47,7 @@ const REASON: Parameter = Parameter::query(
 const KEY: Parameter = Parameter::query("key", text, "List only this key, in each partition that has it.");
 const KEY_BASE64: Parameter = Parameter::query(
     "key_base64",
-    || json!({"type": "string", "pattern": "^([A-Za-z0-9+/]{4})*$"}),
+    || json!({"type": "string", "pattern": BASE64_PATTERN}),
     "Like `key`, with the key's bytes in base64.",
 );
 const LIMIT: Parameter = Parameter::query(
