@@ -1,5 +1,6 @@
 //! Readers and the compactor on the real state machine and store.
 
+mod backlogs;
 mod compaction;
 mod delayed;
 mod flow;

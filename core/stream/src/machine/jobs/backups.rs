@@ -34,7 +34,8 @@ pub fn export<E: From<StoreError>>(
         ..offset.clone()
     };
     let mut jobs = Vec::new();
-    source.each(key::span(id, committed).onwards(1), |_, span| -> Result<(), E> {
+    // The spans that a reset has skipped end at or below the committed offset.
+    source.each(key::span(id, committed).next().onwards(1), |_, span| -> Result<(), E> {
         if jobs.len() == SPANS_PER_RECORD {
             out.push(&record(std::mem::take(&mut jobs), Vec::new()))?;
         }
@@ -123,6 +124,9 @@ pub fn cross_gaps(entry: &mut Entry<'_>) -> Step {
     for mut queue in entry.all(key::queue(0, (0, 0)).onwards(0))? {
         queue.first_token = entry.head.last_id + 1;
         if let Some(gap) = partitions::open_gap(entry, queue.place)?.filter(|gap| queue.next > gap.start) {
+            while queue.tail.skipped.is_some() {
+                queue.remove_skipped(entry)?;
+            }
             // All spans leave before the first returns, since a moved span may land on one that has not moved yet.
             let mut moved = Vec::new();
             while let Some(span) = queue.span_from(entry, gap.start)? {
@@ -130,8 +134,9 @@ pub fn cross_gaps(entry: &mut Entry<'_>) -> Step {
             }
             let by = gap.end - gap.start;
             queue.next += by;
-            if let Some(keys) = queue.tail.keys.as_mut().filter(|keys| keys.cursor > gap.start) {
-                keys.cursor += by;
+            if let Some(keys) = &mut queue.tail.keys {
+                keys.cursor += if keys.cursor > gap.start { by } else { 0 };
+                keys.untouched = queue.next..u64::MAX;
             }
             for span in moved {
                 queue

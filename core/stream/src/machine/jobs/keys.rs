@@ -23,11 +23,16 @@ pub const KEYS_PER_STEP: usize = 256;
 const UNTRIED: usize = 0;
 
 impl Span {
+    /// Whether the jobs wait, and no worker has got them. A token could still acknowledge them otherwise.
+    pub(super) fn is_untried(&self) -> bool {
+        self.state == JobState::Waiting && self.token == 0
+    }
+
     /// The span's lane with its entry there; `None` while it runs.
     fn lane(&self) -> Option<(usize, Turn)> {
         let lane = match self.state {
             JobState::Running => return None,
-            JobState::Waiting if self.token == 0 => UNTRIED,
+            _ if self.is_untried() => UNTRIED,
             JobState::Waiting | JobState::Retrying => 1,
             JobState::Dying | JobState::Dead => 2,
         };
@@ -41,6 +46,11 @@ fn rank(lane: usize, turn: &Turn) -> Rank {
 }
 
 impl KeyRow {
+    /// Whether the turn of a verdict is that of an untried span.
+    pub(super) fn is_untried(&self, turn: Turn) -> bool {
+        self.lanes[UNTRIED].first == Some(turn)
+    }
+
     fn join_lane(&mut self, entry: &mut Entry<'_>, queue: u64, (number, turn): (usize, Turn)) {
         let lane = &mut self.lanes[number];
         let is_first = match lane.first {
@@ -128,7 +138,10 @@ impl Queue {
 
     /// The queue reads keys from now on.
     pub(super) fn keys_mut(&mut self) -> &mut Keys {
-        self.tail.keys.get_or_insert_with(|| Box::new(Keys { due_ms: u64::MAX, ..Keys::default() }))
+        let untouched = self.next..u64::MAX;
+        self.tail
+            .keys
+            .get_or_insert_with(|| Box::new(Keys { due_ms: u64::MAX, untouched, ..Keys::default() }))
     }
 
     /// The row of a key, which may be new. The next [`Queue::settle`] stores it.
@@ -151,6 +164,9 @@ impl Queue {
         let Label::Key(key) = &span.label else { return Ok(()) };
         let (id, keys) = (self.id, self.keys_mut());
         (keys.spans, keys.jobs) = (keys.spans + 1, keys.jobs + span.count());
+        if span.is_untried() {
+            keys.untried_from = keys.untried_from.min(span.offsets.start);
+        }
         let row = self.open(entry, key)?;
         row.counts[span.state] += span.count();
         if let Some(place) = span.lane() {
@@ -276,7 +292,11 @@ impl Queue {
         let mut labelled = (0, 0);
         for span in spans {
             let Label::Key(key) = &span.label else {
-                assert!(span.offsets.start >= keys.cursor, "{span:?} lacks its label in {self:?}");
+                let is_skipped = span.offsets.end <= self.skipped_until();
+                assert!(
+                    span.offsets.start >= keys.cursor || is_skipped,
+                    "{span:?} lacks its label in {self:?}"
+                );
                 continue;
             };
             assert!(span.offsets.end <= keys.cursor, "{span:?} lies above the cursor of {self:?}");

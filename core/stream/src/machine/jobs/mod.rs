@@ -1,6 +1,6 @@
 //! The jobs of shared groups, in shard 0. A group has a [`Queue`] for each partition, and a [`Span`] for each range
-//! of unfinished jobs below the queue's `next`. A finished job has no row, and the group's committed offset is its lowest
-//! unfinished offset.
+//! of unfinished jobs below the queue's `next`. A finished job has no row, unless a reset has just
+//! [skipped](stale) it. The group's committed offset is its lowest unfinished offset.
 //!
 //! Guarantee G-JOBS: a job stays until it is acknowledged, cancelled or removed, and at most one of its tokens is valid.
 //! A finished job never runs again, and a dead job only after a return.
@@ -21,6 +21,7 @@
 //! | `dead` | the end of the last attempt, dead letters, and the return |
 //! | `labels`, `keys` | the way in which a queue learns the keys of its jobs; the rows of these keys |
 //! | `flow`, `key_limits`, `bucket` | the settings of flow control; the rules by which a key starts jobs; rates |
+//! | `stale` | the spans that a trim or a reset has passed |
 //! | `retention` | the records that the queues still need |
 //! | `queries`, `key_queries` | lists |
 //! | `backups`, `key_backups` | backups, restores and recoveries |
@@ -40,6 +41,7 @@ mod reports;
 mod retention;
 mod schema;
 mod spans;
+mod stale;
 mod takes;
 
 use super::base::{Entry, Place, Read, Rows, Step, invalid};
@@ -61,12 +63,13 @@ pub use {
     keys::KEYS_PER_STEP,
     labels::{LABELLED_PER_STEP, LABELS_RETRY_MS},
     reports::{EXPIRED_PER_STEP, HIDDEN_PAUSE_MS, LEASE_ENDED},
-    takes::{ISOLATION_PAUSE_MS, POSTPONED_PER_TAKE, REMOVED_PER_STEP},
+    stale::REMOVED_PER_STEP,
+    takes::{ISOLATION_PAUSE_MS, POSTPONED_PER_TAKE},
 };
 pub use {backups::*, flow::check_partitions, key_queries::flow_of, queries::*};
 pub use {reports::run_timer, retention::*, spans::check_rows};
 
-/// Most spans that a reset finishes one by one. It bounds the time of the entry.
+/// Most spans that a reset removes in its own entry. It bounds the time of the entry.
 pub const RESET_SPANS_MAX: usize = 4_096;
 
 /// The changes that one entry makes to the shared group with a name.
@@ -269,12 +272,15 @@ pub fn reset(entry: &mut Entry<'_>, progress: &Progress, next: u64, repeats: boo
         return Ok(next);
     }
     let passed = key::span(old.id, progress.next()).until(key::span(old.id, next));
-    if entry.values(passed, RESET_SPANS_MAX + 1)?.len() > RESET_SPANS_MAX {
+    if entry.values(passed, RESET_SPANS_MAX + 1)?.len() <= RESET_SPANS_MAX {
+        old.finish(entry, progress.next()..next)?;
+    } else if entry.rules >= RuleSet::Sixth {
+        old.skip(entry, progress.next()..next)?;
+    } else {
         return invalid(format!(
             "the reset passes more than {RESET_SPANS_MAX} jobs that were tried; move in smaller steps, or to the end"
         ));
     }
-    old.finish(entry, progress.next()..next)?;
     let lowest = old.span_from(entry, next)?.map_or(old.next, |span| span.offsets.start);
     old.save(entry)?;
     Ok(lowest)

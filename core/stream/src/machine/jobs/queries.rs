@@ -1,6 +1,6 @@
 //! Queries about the jobs of shared groups: for clients, and for the higher parts.
 
-use super::schema::{Queue, Span, key};
+use super::schema::{Queue, key};
 use super::{flow::Gate, key_queries};
 use crate::limits::OPEN_JOBS_MAX;
 use crate::machine::base::{Head, Place, Read, Rows, Step, TICK_EVERY_MS, any_of};
@@ -112,8 +112,8 @@ impl Queue {
         let is_limited = self.is_limited(OPEN_JOBS_MAX);
         let unread = if is_limited { 0 } else { bounds.stable.saturating_sub(next) };
         let mut ready = unread + counts[JobState::Waiting];
-        // A take without jobs has an effect too, if it is the first, if it counts removed jobs, or if it gets letters.
-        let mut chores = u64::from(passed > 0 || !self.has_workers);
+        // A take without jobs has an effect too, if it is the first, if it removes stale spans, or if it gets letters.
+        let mut chores = u64::from(passed > 0 || !self.has_workers || self.tail.skipped.is_some());
         let keys = self.keys().filter(|_| gate.settings.is_fair);
         let needs_labels = keys.is_some() && self.needs_labels(now_ms, OPEN_JOBS_MAX);
         let mut due_for_ms = if keys.is_some() { self.ready_for_ms(rows, now_ms)? } else { 0 };
@@ -218,9 +218,8 @@ pub fn untaken_from(rows: &Rows<'_>, stream: &Stream, place: Place) -> Read<u64>
 /// Whether a job will begin after this moment, in each declared group.
 pub fn is_untaken(rows: &Rows<'_>, stream: &Stream, place: Place, offset: u64) -> Read<bool> {
     let Some(queues) = declared_queues(rows, stream, place)? else { return Ok(false) };
-    // A job with a token can still be acknowledged by an attempt that began earlier.
-    let has_begun = |span: Span| (span.state, span.token) != (JobState::Waiting, 0);
-    let was_taken =
-        |queue: Queue| Ok(offset < queue.next && queue.span_at(rows, offset)?.is_none_or(has_begun));
+    let was_taken = |queue: Queue| {
+        Ok(offset < queue.next && queue.span_at(rows, offset)?.is_none_or(|it| !it.is_untried()))
+    };
     any_of(queues, was_taken).map(|was_taken| !was_taken)
 }

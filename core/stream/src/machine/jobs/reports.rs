@@ -176,7 +176,7 @@ fn outcome_without_effect(
 }
 
 /// Ends the leases that are due. The jitter separates the jobs of one take, of which one may have killed the worker.
-/// Their tokens stay valid. The queue's keys have the same timer.
+/// Their tokens stay valid. The queue's keys and its skipped spans have the same timer.
 pub fn run_timer(entry: &mut Entry<'_>, group: u64, place: Place) -> Step {
     let Some(mut queue) = entry.get(&key::queue(group, place))? else { return Ok(()) };
     let Some(stream) = catalog::by_id(entry, place.0)? else {
@@ -185,6 +185,7 @@ pub fn run_timer(entry: &mut Entry<'_>, group: u64, place: Place) -> Step {
         return Ok(());
     };
     queue.timer = None;
+    queue.remove_skipped(entry)?;
     for _ in 0..EXPIRED_PER_STEP {
         let Some(job) = queue.cut_due(entry, JobState::Running, 1)? else { break };
         types::mark!("job_lease_ended");

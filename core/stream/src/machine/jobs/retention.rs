@@ -3,7 +3,9 @@
 //! Guarantee G-JOBS-KEPT: retention under `delete` alone, or `consumed` alone, removes no record that a declared group
 //! has not finished.
 
-use super::schema::{Queue, Span, key};
+use std::ops::Range;
+
+use super::schema::{Keys, Queue, Span, key};
 use crate::machine::base::{Entry, Place, Rows, Step, require};
 use crate::machine::{groups, partitions};
 use crate::{
@@ -12,6 +14,19 @@ use crate::{
 
 /// Most spans of a page. It bounds the time for which a query occupies the node.
 const PAGE_SPANS: usize = 1_024;
+
+impl Queue {
+    /// Removes offsets whose jobs may be finished from the [untouched](Keys::untouched) offsets. The longer side remains.
+    pub(super) fn touch(&mut self, offsets: &Range<u64>) {
+        let (next, has_backlog) = (self.next, self.counts[JobState::Waiting] > 0);
+        let Some(Keys { untouched, .. }) = self.tail.keys.as_deref_mut() else { return };
+        let length = |range: &Range<u64>| range.end.min(next).saturating_sub(range.start);
+        let below = untouched.start..offsets.start.min(untouched.end);
+        let above = offsets.end.max(untouched.start)..untouched.end;
+        let longer = if length(&below) > length(&above) { below } else { above };
+        *untouched = if has_backlog && length(&longer) > 0 { longer } else { next..u64::MAX };
+    }
+}
 
 /// The answer to [`crate::Query::Unfinished`].
 pub fn unfinished(rows: &Rows<'_>, of: &QueuePartition, from: u64) -> Step<UnfinishedPage> {
@@ -27,11 +42,20 @@ pub fn unfinished(rows: &Rows<'_>, of: &QueuePartition, from: u64) -> Step<Unfin
         }
         let first = from.max(queue.committed(rows)?);
         let spans_max = PAGE_SPANS / names.len();
-        let spans = rows.values(key::span(queue.id, first.saturating_add(1)).onwards(1), spans_max)?;
+        let untouched = queue.keys().map_or(0..0, |keys| keys.untouched.clone());
+        let (mut spans, mut end) = (Vec::new(), None);
+        rows.scan(key::span(queue.id, first.saturating_add(1)).onwards(1), |_, mut span| {
+            // A backlog with labels has a span for each run of a key, and all of them make one range.
+            let is_backlog = untouched.contains(&span.offsets.start);
+            if is_backlog {
+                span.offsets.end = span.offsets.end.max(untouched.end.min(queue.next));
+            }
+            end = (is_backlog || spans.len() + 1 == spans_max).then_some(span.offsets.end);
+            spans.push(span);
+            end.is_none()
+        })?;
         // The page ends where the first group's share ends, since that group may need any later record.
-        if let Some(last) = spans.last().filter(|_| spans.len() == spans_max) {
-            page.next = Some(page.next.map_or(last.offsets.end, |next| next.min(last.offsets.end)));
-        }
+        page.next = page.next.into_iter().chain(end).min();
         let stays = |span: &Span| span.state != JobState::Dead || !has_bug!(RewriteDropsDead);
         page.ranges.extend(spans.into_iter().filter(stays).map(|span| span.offsets));
     }

@@ -92,6 +92,8 @@ pub struct QueueTail {
     pub flow: Option<Box<Flow>>,
     /// `None` until the queue reads keys.
     pub keys: Option<Box<Keys>>,
+    /// A reset has finished the jobs below the end of these offsets, among which some [stale](super::stale) spans remain.
+    pub skipped: Option<Range<u64>>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -163,6 +165,10 @@ pub struct Keys {
     /// The numbers of these spans, and of their jobs.
     pub spans: u64,
     pub jobs: u64,
+    /// A lower bound for the untried spans with labels, apart from stale ones.
+    pub untried_from: u64,
+    /// No job among these offsets is finished, so retention need not read their spans.
+    pub untouched: Range<u64>,
     /// Until this time, one request reads the keys from the cursor on, and no other request gets that work.
     pub offered_until_ms: u64,
     /// An upper bound for the snoozes of all keys.

@@ -58,8 +58,9 @@ impl Queue {
         self.next - self.counts.sum()
     }
 
-    /// The first span that ends after an offset.
+    /// The first span that ends after an offset, and that no reset has skipped.
     pub(super) fn span_from(&self, rows: &Rows<'_>, offset: u64) -> Read<Option<Span>> {
+        let offset = offset.max(self.skipped_until());
         if offset >= self.next || self.counts.sum() == 0 {
             return Ok(None);
         }
@@ -135,6 +136,7 @@ impl Queue {
             span.offsets = rest;
             self.add(entry, &span)?;
         }
+        self.touch(&middle);
         Ok(Span { offsets: middle, ..span })
     }
 
@@ -176,7 +178,9 @@ impl Queue {
         let arrival = if passed.is_empty() { None } else { self.first_arrival(entry)? };
         self.next = self.next.max(offsets.end);
         let due_ms = arrival.map_or(entry.head.clock_ms, |it| it.due_ms);
-        Ok(self.add(entry, &Span::untaken(passed, due_ms))?)
+        self.add(entry, &Span::untaken(passed, due_ms))?;
+        self.touch(&offsets);
+        Ok(())
     }
 
     /// Finishes the jobs among some offsets without records. With a token, the running jobs of other takes remain.
@@ -212,6 +216,9 @@ impl Queue {
             if self.due_turn(entry, state)?.is_none() {
                 due_ms = due_ms.min(self.due_ms[state]);
             }
+        }
+        if self.tail.skipped.is_some() {
+            due_ms = 0;
         }
         // An earlier timer stays, so that most requests write none.
         let due_ms = due_ms.max(entry.head.clock_ms);
@@ -249,6 +256,11 @@ pub fn check_rows(rows: &Rows<'_>, head: &Head) -> Read {
             assert!(queue.due_ms[span.state] <= span.due_ms, "no search finds {span:?} in {queue:?}");
             end = span.offsets.end;
             assert!(rows.has(&key::turn(queue.id, span.state, span.due_ms, end))?, "{span:?} has no turn");
+            assert!(
+                end > queue.skipped_until()
+                    || queue.timer.is_some() && queue.tail.skipped.as_ref().is_some_and(|it| it.start < end),
+                "nothing removes {span:?} from {queue:?}"
+            );
             counts[span.state] += span.count();
         }
         assert!(end <= queue.next && counts == queue.counts, "{queue:?} has {counts:?} up to {end}");

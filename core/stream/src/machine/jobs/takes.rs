@@ -2,7 +2,8 @@
 //! jobs. It reads no record.
 //!
 //! [`SharedGroup::take`] visits the queues. In each, [`Queue::lease_by_key`] serves the ready keys, and
-//! [`Queue::pick`] then chooses among the jobs without labels. A queue without keys has only these.
+//! [`Queue::pick`] then chooses among the jobs without labels. A queue without keys has only these. While
+//! [stale](super::stale) spans fill the indexes, [`Queue::lease_by_offset`] finds the jobs behind them.
 
 use super::schema::{Label, Queue, Span, Turn, key};
 use super::{SharedGroup, dead::is_exhausted, queues};
@@ -10,14 +11,12 @@ use super::{flow::Gate, key_limits::Verdict, keys::KEYS_PER_STEP};
 use crate::machine::base::{Entry, Read, Rows, Step, invalid, require};
 use crate::machine::{catalog, groups, partitions, partitions::Log};
 use crate::{Bounds, Contract, Delivery, JobHolder, JobSource, JobSpan, JobState, Partition, PartitionJobs};
-use crate::{KeyWork, Refusal, RuleSet, Stream, Taker, Worked, batch};
+use crate::{JobKey, KeyLimits, KeyWork, Refusal, RuleSet, Stream, Taker, Worked, batch};
 
 /// Longest time until a possible poison job checks again whether it can run alone, in milliseconds.
 pub const ISOLATION_PAUSE_MS: u64 = 1_000;
 /// Most of these jobs that one take postpones in a partition.
 pub const POSTPONED_PER_TAKE: usize = 128;
-/// Most spans below a partition's start that one take removes, or one query counts.
-pub const REMOVED_PER_STEP: usize = 512;
 
 /// The jobs that a take gets from one queue.
 #[derive(Default)]
@@ -34,6 +33,8 @@ struct Picked {
     /// The offset of the possible poison job among them, and the number of such jobs that must wait.
     isolated: Option<u64>,
     postponed: usize,
+    /// The spans below this offset are stale. It is 0 if there are none.
+    stale_until: u64,
 }
 
 /// The takes of one entry.
@@ -152,10 +153,11 @@ impl SharedGroup<'_, '_> {
             }
             let Some(bounds) = source.bounds_of(self.entry, stream, partition)? else { continue };
             self.in_queue(stream, partition, |entry, queue| {
-                worked.removed += queue.pass_removed(entry, bounds.start)?;
+                let (removed, stale_until) = queue.pass_removed(entry, bounds.start)?;
+                worked.removed += removed;
                 queue.offer_dying(entry, stream, worked)?;
-                let spans =
-                    queue.take(entry, (stream, bounds.stable), &gate, taking, !worked.taken.is_empty())?;
+                let offsets = (stale_until, bounds.stable);
+                let spans = queue.take(entry, stream, offsets, &gate, taking, !worked.taken.is_empty())?;
                 let count: u64 = spans.iter().map(Span::count).sum();
                 (taking.left, gate.room) = (taking.left - count, gate.room - count);
                 types::planted!(if has_bug!(TakeOverlaps) && count == 0 && taking.left > 0 {
@@ -213,7 +215,7 @@ impl Queue {
         for turn in turns {
             let span = self.span_of(entry, &turn)?;
             // Another worker may have chosen the same number.
-            if span.holder.as_ref() == Some(holder) {
+            if span.holder.as_ref() == Some(holder) && turn.end > self.skipped_until() {
                 // The new time fences the first request's `Undo`.
                 let due_ms = (entry.head.clock_ms + lease_ms).max(span.due_ms + 1);
                 let span = Span { due_ms, ..self.cut(entry, span, 0..u64::MAX)? };
@@ -223,45 +225,6 @@ impl Queue {
         }
         let Some(jobs) = self.jobs_of(stream, spans) else { return Ok(None) };
         self.save(entry).map(|()| Some(jobs))
-    }
-
-    /// The first spans with jobs below the partition's start. Running jobs do not count, since their workers
-    /// have the records.
-    pub(super) fn removed_spans(&self, rows: &Rows<'_>, start: u64) -> Read<Vec<Span>> {
-        let mut spans = Vec::new();
-        if self.counts.sum() == self.counts[JobState::Running] || start == 0 {
-            return Ok(spans);
-        }
-        let committed = self.committed(rows)?;
-        if committed < start {
-            rows.scan(key::span(self.id, committed + 1).onwards(1), |_, span| {
-                let is_below = span.offsets.start < start;
-                spans.extend(Some(span).filter(|span| is_below && span.state != JobState::Running));
-                is_below && spans.len() < REMOVED_PER_STEP
-            })?;
-        }
-        Ok(spans)
-    }
-
-    /// Finishes the jobs that the partition no longer has, and returns their number.
-    fn pass_removed(&mut self, entry: &mut Entry<'_>, start: u64) -> Read<u64> {
-        let before = self.removed;
-        for span in self.removed_spans(entry, start)? {
-            let jobs = self.cut(entry, span, 0..start)?;
-            self.removed += jobs.count();
-        }
-        self.pass_start(start);
-        self.has_workers = true;
-        Ok(self.removed - before)
-    }
-
-    /// Finishes the new jobs below the partition's start. Records that were removed before the group's first offset do
-    /// not count as removed jobs.
-    pub(super) fn pass_start(&mut self, start: u64) {
-        if self.has_workers || self.next > 0 {
-            self.removed += start.saturating_sub(self.next);
-        }
-        self.next = self.next.max(start);
     }
 
     /// The earliest turn in some states that is due, and precedes `before_ms`. Earlier rules prefer the first state.
@@ -290,7 +253,8 @@ impl Queue {
     fn take(
         &mut self,
         entry: &mut Entry<'_>,
-        (stream, stable): (&Stream, u64),
+        stream: &Stream,
+        (stale_until, stable): (u64, u64),
         gate: &Gate,
         taking: &mut Taking,
         has_jobs: bool,
@@ -299,7 +263,7 @@ impl Queue {
             true => partitions::before_open_gap(entry, self.place, stable)?,
             false => self.next,
         };
-        let mut picked = Picked { left: taking.left.min(gate.room), ..Picked::default() };
+        let mut picked = Picked { left: taking.left.min(gate.room), stale_until, ..Picked::default() };
         if gate.reads_keys {
             self.keys_mut();
         }
@@ -321,11 +285,15 @@ impl Queue {
         }
         let needs_labels =
             is_by_key && self.needs_labels(entry.head.clock_ms, entry.rules.limits().open_jobs);
-        if is_by_key && (!needs_labels || self.is_labelled()) {
+        let may_start = !needs_labels || self.is_labelled();
+        if is_by_key && may_start {
             self.lease_by_key(entry, &stream.contract, &mut picked, taking)?;
         }
+        let leaves_jobs = stale_until > 0
+            && may_start
+            && self.lease_by_offset(entry, &stream.contract, &mut picked, taking)?;
         // No key is ready any more, so only jobs without labels are left, and these follow all others of their keys.
-        if !needs_labels {
+        if !needs_labels && !leaves_jobs {
             self.pick(entry, &stream.contract, end, &mut picked)?;
             self.lease(entry, &mut picked, taking)?;
         }
@@ -354,20 +322,75 @@ impl Queue {
         {
             // Job by job, the first key would get at least an equal share. At once, these jobs stay in one span.
             let share = (picked.left / self.keys_mut().ready_keys()).max(1);
-            let (limits, is_limited) =
-                (self.limits_of(entry, &key)?, self.is_limited(entry.rules.limits().open_jobs));
-            let verdict = self.open(entry, &key)?.judge(&limits, entry.head.clock_ms, is_limited);
-            if let Verdict::Starts(turn, most) = verdict {
-                let span = self.cut_turn(entry, &turn, most.min(share))?;
-                let count = span.count();
-                if self.admit(entry, contract, span, picked)? {
-                    self.open(entry, &key)?.start(entry, contract, &limits, count);
-                    self.lease(entry, picked, taking)?;
+            let (limits, verdict) = self.judge_key(entry, &key)?;
+            match verdict {
+                Verdict::Starts(turn, _) if turn.end <= picked.stale_until => return self.settle(entry),
+                Verdict::Starts(turn, most) => {
+                    let span = self.cut_turn(entry, &turn, most.min(share))?;
+                    self.lease_of_key(entry, contract, (&key, &limits), span, picked, taking)?;
                 }
-            } else {
-                blocked += 1;
+                Verdict::Waits(..) => blocked += 1,
             }
             self.settle(entry)?;
+        }
+        Ok(())
+    }
+
+    /// Starts the untried, labelled jobs behind the stale spans by offset, within the limits of their keys. Returns
+    /// whether it may have left any.
+    fn lease_by_offset(
+        &mut self,
+        entry: &mut Entry<'_>,
+        contract: &Contract,
+        picked: &mut Picked,
+        taking: &mut Taking,
+    ) -> Read<bool> {
+        let Some(untried_from) = self.keys().map(|keys| keys.untried_from) else { return Ok(false) };
+        self.settle(entry)?;
+        let (mut from, mut passed, mut leaves_jobs) = (untried_from.max(picked.stale_until), 0, false);
+        while picked.left > 0 && passed < KEYS_PER_STEP {
+            let Some(span) = self.span_from(entry, from)? else { return Ok(leaves_jobs) };
+            let Label::Key(key) = span.label.clone() else { return Ok(leaves_jobs) };
+            let (first, is_untried) = (span.offsets.start, span.is_untried());
+            let (limits, verdict) = self.judge_key(entry, &key)?;
+            match verdict {
+                // The verdict may name a stale span, and then holds for the key's first span behind those.
+                Verdict::Starts(turn, most) if is_untried && self.open(entry, &key)?.is_untried(turn) => {
+                    let span = self.cut(entry, span, first..first + most.min(picked.left))?;
+                    from = span.offsets.end;
+                    self.lease_of_key(entry, contract, (&key, &limits), span, picked, taking)?;
+                }
+                _ => (from, passed, leaves_jobs) = (span.offsets.end, passed + 1, leaves_jobs || is_untried),
+            }
+            self.settle(entry)?;
+            if !leaves_jobs {
+                self.keys_mut().untried_from = from;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Opens a key, and returns its limits with their verdict.
+    fn judge_key(&mut self, entry: &Entry<'_>, key: &JobKey) -> Read<(KeyLimits, Verdict)> {
+        let (limits, is_limited) =
+            (self.limits_of(entry, key)?, self.is_limited(entry.rules.limits().open_jobs));
+        Ok((limits, self.open(entry, key)?.judge(&limits, entry.head.clock_ms, is_limited)))
+    }
+
+    /// Starts some cut jobs that their key's verdict has allowed.
+    fn lease_of_key(
+        &mut self,
+        entry: &mut Entry<'_>,
+        contract: &Contract,
+        (key, limits): (&JobKey, &KeyLimits),
+        span: Span,
+        picked: &mut Picked,
+        taking: &mut Taking,
+    ) -> Read {
+        let count = span.count();
+        if self.admit(entry, contract, span, picked)? {
+            self.open(entry, key)?.start(entry, contract, limits, count);
+            self.lease(entry, picked, taking)?;
         }
         Ok(())
     }
@@ -386,8 +409,11 @@ impl Queue {
             let arrived_ms = arrival.map_or(u64::MAX, |arrival| arrival.due_ms);
             types::planted!(let arrived_ms = if has_bug!(RetriesFirst) { u64::MAX } else { arrived_ms });
             // After many postponed jobs, the take leaves the retries to the next one, and so stays short.
-            let states = &[JobState::Retrying, JobState::Waiting]
-                [usize::from(picked.postponed >= POSTPONED_PER_TAKE)..];
+            let states: &[JobState] = match picked.postponed {
+                _ if picked.stale_until > 0 => &[],
+                POSTPONED_PER_TAKE.. => &[JobState::Waiting],
+                _ => &[JobState::Retrying, JobState::Waiting],
+            };
             if let Some(turn) = self.next_turn(entry, states, arrived_ms)? {
                 let span = self.cut_turn(entry, &turn, picked.left)?;
                 self.admit(entry, contract, span, picked)?;
