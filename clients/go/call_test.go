@@ -386,3 +386,19 @@ func TestMirrorsStartOutlastsTheBudget(t *testing.T) {
 	k.client.budget = retryBudget{}
 	must(k.Mirror(background, MirrorOptions{})).Close()
 }
+
+func TestCancellationThatFailsHalfwayIsPartlyApplied(t *testing.T) {
+	k, _ := scripted(t, ok(`{"cancelled":2,"more":true}`), refuse(ErrQuotaExceeded, ""))
+	_, err := k.Group("g").CancelKey(background, "s", "a")
+	expect(t, err, ErrQuotaExceeded, Unknown)
+}
+
+func TestWorkerIsIdleOnlyAfterATakeWithoutResults(t *testing.T) {
+	job := `{"stream":"s","partition":0,"offset":0,"token":1,"attempt":1}`
+	k, sent := scripted(t, ok(`{"jobs":[`+job+`]}`), ok(`{"results":["applied"]}`), ok(`{}`))
+	err := k.Group("g").Worker("s").Run(background, func(context.Context, *Job) error { return nil },
+		WorkerOptions{UntilIdle: true, Concurrency: 1})
+	if err != nil || len(sent()) != 3 {
+		t.Fatalf("got %v after %d requests", err, len(sent()))
+	}
+}

@@ -316,6 +316,11 @@ func (g Group) CancelKey(ctx context.Context, stream, key string) (KeyCancelled,
 		}
 		r := g.keyspace.request(idempotent, "POST", "groups", g.name, "keys", "cancel")
 		got, err := r.json(object{"stream": stream, "key_base64": encode(key)}).send(ctx, &wire)
+		if e := asError(err); e != nil && result.Cancelled > 0 {
+			partial := *e
+			partial.Applied = Unknown
+			return result, &partial
+		}
 		if err != nil {
 			return result, err
 		}

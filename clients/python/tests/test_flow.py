@@ -1,11 +1,26 @@
 """Flow control: fairness, limits and pauses of a queue and of its keys, against a real cluster."""
 
 import asyncio
+import json
+from functools import partial
 from typing import Any
 
 import pytest
+from scripted import ok, script
 
-from quorate import AsyncClient, AsyncJob, Group, InvalidArgumentError, JobRate, KeyLimits, Keyspace, NewRecord
+from quorate import (
+    AsyncClient,
+    AsyncJob,
+    Client,
+    Group,
+    InvalidArgumentError,
+    JobRate,
+    KeyLimits,
+    Keyspace,
+    NewRecord,
+    QuotaExceededError,
+)
+from quorate._models.request import Answer
 
 BINARY_KEY = "\udcff/ &"
 
@@ -86,3 +101,22 @@ def test_a_handler_snoozes_its_key(keyspace: Keyspace) -> None:
     assert [(key.key, key.reason) for key in group.keys("jobs").keys] == [("busy", "snooze"), ("other", "backoff")]
     group.resume("jobs", key="busy")
     assert taken(group) == ["busy"]
+
+
+def test_a_cancellation_that_fails_halfway_is_partly_applied(monkeypatch: pytest.MonkeyPatch) -> None:
+    problem = {"code": "QUOTA_EXCEEDED", "applied": "not_applied", "detail": "", "next_step": "", "status": 507}
+    refusal = {**problem, "retry_safe": False}
+    script(monkeypatch, ok(cancelled=2, more=True), lambda: Answer(507, {}, json.dumps(refusal).encode()))
+    with Client(["127.0.0.1:1"]) as client, pytest.raises(QuotaExceededError) as raised:
+        client.keyspace("default").group("senders").cancel_key("jobs", "a")
+    assert raised.value.applied == "unknown"
+
+
+def test_a_worker_is_idle_only_after_a_take_without_results(monkeypatch: pytest.MonkeyPatch) -> None:
+    record = {"stream": "jobs", "partition": 0, "offset": 0, "timestamp_ms": 0, "key_base64": None, "value_base64": ""}
+    answer = partial(ok, jobs=[], results=[], removed=0, limited=False, unavailable=[])
+    first = answer(jobs=[{**record, "headers": [], "token": 1, "attempt": 1, "last_error": None}])
+    sent = script(monkeypatch, first, answer(results=["applied"]), answer())
+    with Client(["127.0.0.1:1"]) as client:
+        client.keyspace("default").group("senders").worker("jobs").run(lambda _: None, concurrency=1, until_idle=True)
+    assert len(sent) == 3

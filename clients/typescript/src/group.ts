@@ -3,6 +3,7 @@
 import type { Channel } from './channel.js';
 import { isAbandoned, leave } from './cleanup.js';
 import { type Bytes, exact, segment, toBase64, writeJson } from './encoding.js';
+import { amended, QuorateError } from './errors.js';
 import {
   decodeJobKey,
   decodeOverrides,
@@ -284,7 +285,10 @@ export class Group {
     const body = writeJson({ stream, key_base64: toBase64(key) });
     const request = { method: 'POST', path: `${this.#path}/keys/cancel`, kind: 'idempotent', body } as const;
     for (let cancelled = 0; ;) {
-      const { json, receipt } = await this.channel.send<{ cancelled: number; more: boolean }>(request, options);
+      const step = this.channel.send<{ cancelled: number; more: boolean }>(request, options);
+      const { json, receipt } = await step.catch((error: unknown) => {
+        throw cancelled > 0 && error instanceof QuorateError ? amended(error, { applied: 'unknown' }) : error;
+      });
       cancelled += json.cancelled;
       if (!json.more) return { cancelled, receipt };
     }

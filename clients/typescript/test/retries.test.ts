@@ -213,3 +213,18 @@ test("a sync names the mirror's failure", async (t) => {
   while (!mirror.error) await new Promise(setImmediate);
   await assert.rejects(mirror.sync({ timeoutMs: 20 }), { code: 'PERMISSION_DENIED' });
 });
+
+test('a cancellation that fails halfway is partly applied', async () => {
+  const { keyspace } = scripted(ok({ cancelled: 2, more: true }), refuse('QUOTA_EXCEEDED'));
+  await assert.rejects(keyspace.group('g').cancelKey('s', 'a'), { code: 'QUOTA_EXCEEDED', applied: 'unknown' });
+});
+
+test('a worker is idle only after a take without results', async () => {
+  const record = { stream: 's', partition: 0, offset: 0, timestamp_ms: 0, key_base64: null, value_base64: '' };
+  const none = { jobs: [], results: [], removed: 0, limited: false, unavailable: [] };
+  const jobs = [{ ...record, headers: [], token: 1, attempt: 1 }];
+  const { keyspace, sent } = scripted(ok({ ...none, jobs }), ok({ ...none, results: ['applied'] }), ok(none));
+  const worker = keyspace.group('g').worker('s');
+  await worker.run(() => {}, { untilIdle: true, concurrency: 1 });
+  assert.equal(sent.length, 3);
+});

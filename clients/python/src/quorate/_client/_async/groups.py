@@ -8,7 +8,7 @@ from types import EllipsisType
 
 from quorate import txn
 from quorate._models.bytes import Bytes, given_base64
-from quorate._models.errors import FencedError, invalid, several
+from quorate._models.errors import FencedError, QuorateError, invalid, several
 from quorate._models.flow import (
     Flow,
     FlowLimit,
@@ -257,7 +257,13 @@ class AsyncGroup(AsyncNamedGroup):
         )
         total = 0
         while True:
-            cancelled, more, receipt = await self.keyspace.client.call(request)
+            try:
+                cancelled, more, receipt = await self.keyspace.client.call(request)
+            except QuorateError as failure:
+                if total:
+                    failure.problem = replace(failure.problem, applied="unknown")
+                    failure.args = (failure.problem,)
+                raise
             total += cancelled
             if not more:
                 return KeyCancelled(total, receipt)

@@ -8,7 +8,7 @@ from types import EllipsisType
 
 from quorate import txn
 from quorate._models.bytes import Bytes, given_base64
-from quorate._models.errors import FencedError, invalid, several
+from quorate._models.errors import FencedError, QuorateError, invalid, several
 from quorate._models.flow import (
     Flow,
     FlowLimit,
@@ -255,7 +255,13 @@ class Group(NamedGroup):
         )
         total = 0
         while True:
-            cancelled, more, receipt = self.keyspace.client.call(request)
+            try:
+                cancelled, more, receipt = self.keyspace.client.call(request)
+            except QuorateError as failure:
+                if total:
+                    failure.problem = replace(failure.problem, applied="unknown")
+                    failure.args = (failure.problem,)
+                raise
             total += cancelled
             if not more:
                 return KeyCancelled(total, receipt)
