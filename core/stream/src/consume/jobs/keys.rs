@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 
-use super::{ask, change_jobs, inspect::unread, source_of};
+use super::{ask, change_jobs, inspect::unread, records::GUESSED_BYTES_MAX, source_of};
 use crate::{
     ChangeResult, FetchPart, FetchedBatches, FlowState, JobAnswer, JobChange, JobKey, JobQuery, JobSource,
     KeyCursor, KeyRun, KeyState, LabelCursor, Labels, Partition, QueueState, Refusal, Taker, WaitReason,
@@ -133,8 +133,10 @@ async fn read_ahead<S: Streams>(
 /// Reads the labels of one entry. They continue if the partition has further records.
 async fn read_keys<S: Streams>(streams: &S, from: LabelCursor) -> Result<Labels, S::Error> {
     let mut labels = Labels::none(from);
-    for _ in 0..STEPS_MAX {
-        let part = FetchPart { at: labels.from.at.clone(), offset: labels.end, max_bytes: STEP_BYTES };
+    for step in 0..STEPS_MAX {
+        // Small records with different keys fill the runs within one block.
+        let max_bytes = if step == 0 { GUESSED_BYTES_MAX } else { STEP_BYTES };
+        let part = FetchPart { at: labels.from.at.clone(), offset: labels.end, max_bytes };
         let fetched = match fetch_one(streams, part, 0, true).await? {
             Err(Refusal::OutOfRange { start, .. }) if start > labels.end => {
                 (labels.start, labels.end) = (start, start);

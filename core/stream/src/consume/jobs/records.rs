@@ -14,7 +14,7 @@ use crate::{
 
 /// Most bytes that are fetched on a guess, before a batch has shown the size of the records. That is one block, which the
 /// node keeps in memory for the next take.
-const GUESSED_BYTES_MAX: u64 = 128 * 1024;
+pub(super) const GUESSED_BYTES_MAX: u64 = 128 * 1024;
 
 /// A job with its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
