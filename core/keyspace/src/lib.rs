@@ -41,12 +41,13 @@ pub use apply::{
 pub use composite::{commit, provisional};
 pub use dispatch::answer::{answer, answer_at, answer_rewind};
 pub use dispatch::entry::{self, EarlyAck, LogCommand, Terms};
+pub use dispatch::merged::{Merged, Merger};
 pub use dispatch::query::{Query, QueryAnswer};
 pub use dispatch::{codec, command::Command, limits::deletes_more_than};
 pub use features::idempotency::{self, IdempotencyKey, IdempotencyTerms};
 pub use features::lease::{self, LeaseAnswer, LeaseCommand, LeaseQuery, LockHolder, LockWait};
 pub use features::restore::{self, Restore};
-pub use features::txn::{Compare, Keys, PutLease, PutValue, ReadSet, Relation, Target, Txn, TxnOp};
+pub use features::txn::{Compare, Keys, Member, PutLease, PutValue, ReadSet, Relation, Target, Txn, TxnOp};
 pub use features::{clock, members, operate::ValueRow, program, reshard, rewind};
 pub use keys::counts::{COUNT_UNLIMITED, KeyCounts};
 pub use keys::history::{self, with_whole_value};

@@ -147,6 +147,7 @@ pub const MARKS: &[(&str, &str)] = &[
     ("job_lease_ended", "The lease of a job ended without a result"),
     ("take_repeated", "A repeated take got the jobs of its first try"),
     ("take_shared", "One entry leased jobs to several workers"),
+    ("result_merged", "A transaction that finishes a job took effect within a merged transaction"),
     ("round_passed_over", "A request got no job in its round although jobs could be ready, and took again"),
     ("backlog_used", "A round took jobs by the bounds that an earlier round had read"),
     ("first_key_met", "A take met the first key of a queue with a backlog, and gave its jobs back"),

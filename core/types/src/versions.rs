@@ -101,6 +101,7 @@ features! {
         else "jobs come in the order in which they became ready, and the settings are rejected";
     13 Convoys: "transactions across shards that hold one key together",
         else "each of them holds the key for its whole commit";
+    13 MergedResults: "one commit for the transactions of a worker's request", else "each of them has its own commit";
     13 PendingChanges: "leaderless replicas report the changes that they have not applied yet",
         else "just after the loss of a disk, a session can drop a write that another replica still applies";
 }

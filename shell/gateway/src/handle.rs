@@ -18,7 +18,9 @@ use keyspace::{Command, LeaseCommand, Query};
 use node::{NodeStatus, Op, RedisOp, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
 use storage::ShrinkResult;
 use tokio::time::{Instant, sleep};
-use types::{LeaseId, NodeId, Problem, SYSTEM_KEYSPACE, SessionToken, contract::Replication};
+use types::{
+    ClusterVersion, Feature, LeaseId, NodeId, Problem, SYSTEM_KEYSPACE, SessionToken, contract::Replication,
+};
 
 use crate::{
     access::{AccessState, audit::Audit},
@@ -274,6 +276,17 @@ impl NodeHandle {
     /// Whether the caller has a permission now. A refusal is not audited.
     pub fn may(&self, need: &Need<'_>) -> bool {
         self.pass.may(|rights| rights.allows(need))
+    }
+
+    /// Whether a request may become a member of a [merged](keyspace::Merger) transaction. That transaction is one request
+    /// to the gate and to the node, so its members must need no denial, audit record, turn, span or time limit of their own.
+    pub fn may_merge(&self, request: &Request) -> bool {
+        let caller = self.caller();
+        self.cluster_version().has(Feature::MergedResults)
+            && caller.retry_age_ms().is_none()
+            && caller.trace().is_none_or(|trace| !trace.sampled)
+            && self.contract(&request.keyspace).is_some_and(|contract| contract.requests_per_s.is_none())
+            && self.pass.is_plain(request)
     }
 
     /// Completes when the caller loses one of these permissions, or the credential.

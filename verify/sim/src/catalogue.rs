@@ -191,6 +191,7 @@ pub fn search(bug: Planted) -> Search {
         | Planted::TakeOverlaps
         | Planted::AckOutsideDecision
         | Planted::RoundDeliversTwice
+        | Planted::MergeForgetsMembers
         | Planted::RewriteDropsDead
         | Planted::AttemptsInMemory
         | Planted::ReturnRevivesFinished

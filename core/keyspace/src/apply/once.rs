@@ -28,6 +28,17 @@ pub(crate) fn run_once(
     bounds: Bounds<'_>,
 ) -> Result<Effect, StoreError> {
     let index = bounds.position.index;
+    if let Some(members) = command.members() {
+        let requests = command.member_requests(&once.key);
+        if !IdempotencyTable::of(records, index).admits_members(once, &requests)? {
+            return Ok(Effect::KeyReused);
+        }
+        // No record has the whole outcome, so it needs no limit.
+        let outcome = run(records, command.clone(), bounds)?;
+        let outcomes = members.iter().map(|member| member.outcome(&outcome));
+        IdempotencyTable::of(records, index).complete_members(once, &requests, outcomes)?;
+        return Ok(Effect::Done { outcome, deduplicated: false });
+    }
     let request = command.request(client_fingerprint(&command, bounds.sharding));
     let mut unused = match IdempotencyTable::of(records, index).look_up(once, request)? {
         ControlFlow::Break(effect) => return Ok(effect),

@@ -1,7 +1,7 @@
 //! Changes that the recovery from a lost majority makes to a stopped replica. They are no log entries: the other
 //! replicas get their result as a snapshot.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use super as apply;
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows};
@@ -150,8 +150,10 @@ fn apply_unproven(
     open_gaps(rows, group, gaps)?;
     for entry in entries {
         let decoded = decode_entry(&entry.data).ok();
-        if let Some(LogCommand { terms, command: Command::Step { .. } }) = &decoded {
-            found.keys_across.extend(terms.once.as_ref().map(|once| once.key.record_key().into_owned()));
+        if let Some(LogCommand { terms, command: step @ Command::Step { .. } }) = &decoded
+            && let Some(once) = &terms.once
+        {
+            found.keys_across.extend(step.record_keys(&once.key).map(Cow::into_owned));
         }
         let command = decoded.as_ref().map(|decoded| decoded.command.inner());
         let change = if let Some(Command::Stream(own)) = command { Some(&own.change) } else { None };

@@ -22,8 +22,9 @@ impl Footprint {
         fence: Option<&Fence>,
         key: Option<&IdempotencyKey>,
     ) -> Result<Footprint, StoreError> {
-        let found =
-            key.map(|key| Footprint::of_idempotency_key(&key.record_key(), Access::Read)).unwrap_or_default();
+        let found = key
+            .map(|key| Footprint::of_idempotency_keys(command.record_keys(key), Access::Read))
+            .unwrap_or_default();
         let mut builder = FootprintBuilder { rows, group, found };
         add_command(&mut builder, command)?;
         builder.fence(fence)?;

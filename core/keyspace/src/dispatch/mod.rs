@@ -12,6 +12,7 @@ mod entry_messages;
 pub(crate) mod fingerprint;
 mod footprint;
 pub(crate) mod limits;
+pub(crate) mod merged;
 mod placement;
 pub(crate) mod query;
 pub(crate) mod run;

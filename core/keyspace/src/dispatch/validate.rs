@@ -55,6 +55,9 @@ impl Command {
                 Feature::ReviewedChanges
             }
             Command::Program(entry) if !entry.replaced.is_empty() => Feature::CarriedRows,
+            Command::StreamTxn { .. } | Command::Step { .. } if self.members().is_some() => {
+                Feature::MergedResults
+            }
             Command::Step { step, .. } if step.is_of_convoy() => Feature::Convoys,
             Command::Stream(command) => return command.cluster_version(),
             Command::StreamTxn { streams, .. } => return streams.cluster_version(),

@@ -17,9 +17,14 @@ use crate::rows::redis;
 pub(crate) const LISTED_KEYS_MAX: usize = 128;
 
 impl Footprint {
-    pub(crate) fn of_idempotency_key(key: &[u8], access: Access) -> Footprint {
+    pub(crate) fn of_idempotency_keys(
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+        access: Access,
+    ) -> Footprint {
         let mut found = Footprint::default();
-        found.key(&RaftRow::IdempotencyKey.key(&[key]), access);
+        for key in keys {
+            found.key(&RaftRow::IdempotencyKey.key(&[key.as_ref()]), access);
+        }
         found
     }
 }

@@ -200,6 +200,7 @@ impl Model {
             Target::Digest(_) | Target::UnusedIdempotencyKey => {
                 unreachable!("across/functions.rs has these compares")
             }
+            Target::Members(_) => unreachable!("only merged transactions have this mark"),
             Target::Number(_) => unreachable!("transactions_numbers.txt has these compares"),
         };
         let found: Vec<&Row> = within(&self.rows, &compare.keys).map(|(_, row)| row).collect();

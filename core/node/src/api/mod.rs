@@ -10,6 +10,7 @@ mod fatal;
 pub(crate) mod locks;
 pub(crate) mod long_jobs;
 pub(crate) mod lost_writes;
+mod merged;
 mod options;
 pub(crate) mod participation;
 pub mod placer;

@@ -1,4 +1,5 @@
-//! Queues in a keyspace with several shards, on whole nodes: their retention, full disks and quotas.
+//! Queues in a keyspace with several shards, on whole nodes: their retention, full disks, quotas and merged
+//! transactions.
 
 use std::{
     cell::{Cell, RefCell},
@@ -7,8 +8,11 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use keyspace::{Command, Outcome, QueryAnswer, Txn, TxnOp};
-use node::{CatalogOp, Op, ReplyBody, Request};
+use keyspace::{
+    Command, Compare, IdempotencyKey, Keys, Merged, Merger, Outcome, QueryAnswer, Relation, Target, Txn,
+    TxnOp, TxnOutcome, TxnResult,
+};
+use node::{CatalogOp, Op, Reply, ReplyBody, Request};
 use stream::{
     Answer, Bounds, Change, ChangeResult, Cleanup, DelayedChange, Due, Fetch, FetchResults, JobAction,
     JobHolder, JobToken, NewRecord, Query, ReclaimStep, Refusal, Stream, TxnStep,
@@ -18,7 +22,7 @@ use stream::{
         jobs::{self, Work},
     },
 };
-use types::{Contract, ErrorCode, Feature, Limits, NodeId, Problem};
+use types::{Applied, Contract, ErrorCode, Feature, Limits, NodeId, Problem, Sharding};
 
 use crate::cluster::{Cluster, put};
 
@@ -76,12 +80,16 @@ impl Shop {
     }
 
     fn call(&self, op: Op) -> Result<ReplyBody, Problem> {
+        self.reply(op).map(|reply| reply.body)
+    }
+
+    fn reply(&self, op: Op) -> Result<Reply, Problem> {
         let mut cluster = self.cluster.borrow_mut();
         let mut request = Request::new(KEYSPACE, op);
         request.options.may_cross = true;
         let token = cluster.ask_request(NodeId(0), request, 5_000);
         cluster.run_until("the response", |cluster| cluster.answer(NodeId(0), token).is_some());
-        cluster.answer(NodeId(0), token).unwrap().clone().map(|reply| reply.body)
+        cluster.answer(NodeId(0), token).unwrap().clone()
     }
 
     fn change(&self, change: Change) -> Result<ChangeResult, Problem> {
@@ -359,4 +367,126 @@ fn workers_write_and_segments_shrink_on_disks_that_refuse_puts() {
     assert_eq!(finish(running.remove(0)).unwrap_err().code, ErrorCode::NoSpace);
     let (summary, membership) = (stream::GroupSummary::shared(), Default::default());
     shop.change(Change::StoreGroup { group: "g".into(), summary, membership }).unwrap();
+}
+
+/// A transaction with its idempotency key.
+type Keyed = (IdempotencyKey, Command);
+
+fn sharding() -> Sharding {
+    Contract { shards: SHARDS, ..Contract::default() }.sharding()
+}
+
+/// A key in this shard.
+fn key_in(shard: u32, name: &str) -> Vec<u8> {
+    let mut keys = (0..u32::MAX).map(|number| format!("{name}/{number}").into_bytes());
+    keys.find(|key| sharding().shard_of(key) == shard).unwrap()
+}
+
+/// The transactions of four jobs. Each puts a key into one of `shards`, and adds its number to a counter in the last.
+fn finishing(shop: &Shop, shards: [u32; 4]) -> Vec<Keyed> {
+    let jobs = shop.work(Vec::new(), 4).unwrap();
+    assert_eq!(jobs.len(), 4);
+    let mut all = Vec::new();
+    for ((by, job), shard) in (1_i64..).zip(jobs).zip(shards) {
+        let put = TxnOp::put(key_in(shard, &format!("result-{by}")), *b"v");
+        let then = vec![put, TxnOp::Increment { key: key_in(shards[3], "total"), by }];
+        let streams = vec![TxnStep::Ack { group: "g".into(), job }].into();
+        let key = IdempotencyKey::new(format!("job-{by}").into_bytes()).unwrap();
+        all.push((key, Command::StreamTxn { txn: Txn { then, ..Txn::default() }, streams }));
+    }
+    all
+}
+
+impl Shop {
+    fn together(&self, all: &[Keyed]) -> Result<Vec<Reply>, Applied> {
+        let mut merger = Merger::new(sharding());
+        assert!(all.iter().all(|(key, command)| merger.add(key, command)));
+        let Merged { key, command, members } = merger.finish().unwrap();
+        Reply::of_members(self.reply(Op::Once(key, command)), &members)
+    }
+
+    fn alone(&self, (key, command): &Keyed) -> Reply {
+        self.reply(Op::Once(key.clone(), command.clone())).unwrap()
+    }
+}
+
+/// The counter's value and version in the response to a transaction of [`finishing`]; `None` unless it has succeeded.
+fn counted(reply: &Reply) -> Option<(i64, u64)> {
+    let ReplyBody::Outcome(Outcome::StreamTxn { txn, .. } | Outcome::Across { txn, .. }) = &reply.body else {
+        return None;
+    };
+    let TxnOutcome::Done { results, .. } = txn else { return None };
+    let [_, TxnResult::Increment { value, version, .. }] = results[..] else { return None };
+    Some((value, version))
+}
+
+/// The layouts of [`finishing`]: only the home, only another shard, and all shards.
+const LAYOUTS: [[u32; 4]; 3] = [[0; 4], [1; 4], [0, 1, 2, 2]];
+
+#[test]
+fn merged_transactions_keep_their_own_outcomes_in_any_grouping() {
+    for shards in LAYOUTS {
+        let shop = Shop::with_jobs(three(), queue(Cleanup::Delete));
+        let all = finishing(&shop, shards);
+        let replies = shop.together(&all[..3]).unwrap();
+        assert_eq!(Vec::from_iter(replies.iter().filter_map(counted)), [(1, 0), (3, 0), (6, 1)]);
+
+        assert_eq!(shop.together(&all[2..]), Err(Applied::Unknown), "one member has a record");
+        for ((keyed, first), shard) in all.iter().zip(&replies).zip(shards) {
+            let again = shop.alone(keyed);
+            assert_eq!((&again.body, again.receipt.deduplicated), (&first.body, true));
+            assert_eq!(matches!(first.body, ReplyBody::Outcome(Outcome::Across { .. })), shard != shards[3]);
+        }
+        assert_eq!(counted(&shop.alone(&all[3])), Some((10, 2)));
+    }
+}
+
+#[test]
+fn a_merged_transaction_with_a_failing_member_applies_nothing_and_uses_no_key() {
+    for shards in LAYOUTS {
+        let shop = Shop::with_jobs(three(), queue(Cleanup::Delete));
+        let mut all = finishing(&shop, shards);
+        let [_, _, (_, Command::StreamTxn { txn, .. }), _] = &mut all[..] else { unreachable!() };
+        let keys = Keys::One(key_in(shards[3], "missing"));
+        txn.compares.push(Compare { keys, target: Target::Version(1), relation: Relation::Equal });
+        let [(_, Command::StreamTxn { streams, .. }), ..] = &mut all[..] else { unreachable!() };
+        let [TxnStep::Ack { job, .. }] = &mut streams.then[..] else { unreachable!() };
+        job.token = 0;
+
+        assert_eq!(shop.together(&all[..2]), Err(Applied::NotApplied), "an ack is fenced");
+        assert_eq!(shop.together(&all[1..]), Err(Applied::NotApplied), "a compare fails");
+        let alone = Vec::from_iter(all[1..].iter().map(|keyed| counted(&shop.alone(keyed))));
+        assert_eq!(alone, [Some((2, 1)), None, Some((6, 2))]);
+    }
+}
+
+#[test]
+fn transactions_that_depend_on_each_other_are_not_merged() {
+    let job = JobToken { at: stream::Partition::new("s", 0), offset: 0, token: 1 };
+    let command = |compared: Option<&str>, op: TxnOp| {
+        let compare = |key: &str| Compare {
+            keys: Keys::One(key.into()),
+            target: Target::Number(0),
+            relation: Relation::Equal,
+        };
+        let txn =
+            Txn { compares: Vec::from_iter(compared.map(compare)), then: vec![op], otherwise: Vec::new() };
+        Command::StreamTxn { txn, streams: vec![TxnStep::Ack { group: "g".into(), job: job.clone() }].into() }
+    };
+    let add = |by: i64| TxnOp::Increment { key: b"total".to_vec(), by };
+    let [one, other] = [b"one", b"two"].map(|name| IdempotencyKey::new(name.to_vec()).unwrap());
+    let first = command(Some("open"), add(1));
+    for (key, second, is_merged) in [
+        (&other, command(Some("open"), add(2)), true),
+        (&one, command(None, add(2)), false),
+        (&other, command(None, add(-1)), false),
+        (&other, command(None, add(i64::MAX)), false),
+        (&other, command(Some("total"), add(1)), false),
+        (&other, command(None, TxnOp::put("total", "0")), false),
+        (&other, command(None, TxnOp::put("open", "1")), false),
+    ] {
+        let mut merger = Merger::new(sharding());
+        assert!(merger.add(&one, &first));
+        assert_eq!(merger.add(key, &second), is_merged, "{second:?}");
+    }
 }

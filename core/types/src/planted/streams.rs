@@ -65,6 +65,8 @@ catalogue! {
     AckOutsideDecision,
     /// A round gives a worker a job of the next worker too.
     RoundDeliversTwice,
+    /// A merged transaction stores only the idempotency record of its first member.
+    MergeForgetsMembers,
     /// A restore keeps only a shared group's committed offset.
     RestoreDropsDone,
     /// A new leader counts the attempts of jobs from zero.

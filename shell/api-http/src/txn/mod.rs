@@ -16,7 +16,7 @@ use node::{Op, Options, Reply, ReplyBody, Request};
 use quorate_api::txn::{Txn, TxnAnswer};
 use serde_json::json;
 use tokio::time::Instant;
-use types::{Receipt, unexpected};
+use types::{Problem, Receipt, unexpected};
 
 use super::{HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt, streams};
 use crate::route::{
@@ -74,7 +74,10 @@ async fn post(
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let (txn, on_streams) = request::parse(&document.bytes)?;
     let transaction = Transaction { txn, on_streams, idempotency_key, remembers_success };
-    let (answer, receipt) = transaction.run(&node, keyspace, options, document.bytes.len(), deadline).await?;
+    let (request, form) = transaction.prepare(&node, keyspace, options)?;
+    let time_limit = deadline.saturating_duration_since(Instant::now());
+    let (answer, receipt) =
+        form.answer(node.request_with_room(request, document.bytes.len(), time_limit).await)?;
     Ok(receipt::json(StatusCode::OK, answer, &receipt))
 }
 
@@ -97,15 +100,13 @@ impl Transaction {
         Ok(Transaction { txn, on_streams, idempotency_key: Some(key), remembers_success: false })
     }
 
-    /// Checks the limits, and runs the transaction. Its document had about this many bytes.
-    pub(crate) async fn run(
+    /// Checks the limits, and returns the request for the node.
+    pub(crate) fn prepare(
         self,
         node: &NodeHandle,
         keyspace: String,
         options: Options,
-        bytes: usize,
-        deadline: Instant,
-    ) -> Result<(TxnAnswer, Receipt), HttpProblem> {
+    ) -> Result<(Request, AnswerForm), HttpProblem> {
         let Transaction { mut txn, on_streams, idempotency_key, remembers_success } = self;
         txn.validate()?;
         on_streams.check_commits()?;
@@ -135,9 +136,24 @@ impl Transaction {
             (_, op) => op,
         };
         let under_key = matches!(op, Op::Once(..));
-        let time_limit = deadline.saturating_duration_since(Instant::now());
-        let request = Request { keyspace, op, options };
-        let answered = node.request_with_room(request, bytes, time_limit).await;
+        Ok((Request { keyspace, op, options }, AnswerForm { txn, on_streams, under_key }))
+    }
+}
+
+/// The operations of a transaction, which give its response its form.
+pub(crate) struct AnswerForm {
+    txn: keyspace::Txn,
+    on_streams: request::StreamPart,
+    under_key: bool,
+}
+
+impl AnswerForm {
+    /// The response, given the result of the transaction's request.
+    pub(crate) fn answer(
+        self,
+        answered: Result<Reply, Problem>,
+    ) -> Result<(TxnAnswer, Receipt), HttpProblem> {
+        let AnswerForm { txn, on_streams, under_key } = self;
         let Reply { body, receipt } = answered.map_err(|problem| match under_key {
             true => HttpProblem::from(problem).under_key(),
             false => problem.into(),

@@ -120,6 +120,33 @@ async fn each_transaction_of_a_request_has_its_own_outcome_once() {
 }
 
 #[tokio::test]
+async fn only_the_last_increment_of_a_request_names_the_counters_revision() {
+    for shards in [1, 3] {
+        let (_directory, node) = node().await;
+        fill(&node, shards, 4).await;
+        let jobs = accepted(&node, Method::POST, WORK, take(4)).await["jobs"].take();
+        let transactions = Vec::from_iter((0..4).map(|at| counting(&jobs[at], &format!("key-{at}"))));
+        let response = work(&Client::new(), &node, &json!({"transactions": transactions})).await;
+        let get = json!({"then": [{"get": {"key": "sent"}}]});
+        let read = accepted(&node, Method::POST, &format!("{KEYSPACE}/txn"), get).await;
+        let stored = &read["responses"][0]["get"]["item"];
+
+        let mut values = BTreeSet::new();
+        for (at, transaction) in transactions.iter().enumerate() {
+            let responses = &response["transactions"][at]["answer"]["responses"];
+            assert_eq!(&send_alone(&node, transaction).await["responses"], responses);
+            let increment = &responses[0]["increment"];
+            for field in ["version", "mod_revision"] {
+                assert_eq!(increment[field] == stored[field], increment["value"] == 4, "{response}");
+            }
+            values.insert(increment["value"].as_i64().unwrap());
+        }
+        assert_eq!(values, BTreeSet::from([1, 2, 3, 4]));
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_malformed_request_applies_none_of_its_transactions() {
     let (_directory, node) = node().await;
     fill(&node, 1, 1).await;

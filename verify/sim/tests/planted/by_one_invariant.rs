@@ -92,6 +92,7 @@ fn bugs_of_jobs_are_caught() {
         (Planted::TakeOverlaps, "jobs_have_one_token"),
         (Planted::AckOutsideDecision, "job_effects_once"),
         (Planted::RoundDeliversTwice, "jobs_have_one_token"),
+        (Planted::MergeForgetsMembers, "job_effects_once"),
         (Planted::RestoreDropsDone, "jobs_finish_once"),
         (Planted::AttemptsInMemory, "jobs_keep_their_attempts"),
         (Planted::ReturnRevivesFinished, "jobs_finish_once"),

@@ -238,7 +238,8 @@ fn needs_real_revisions(txn: &Txn, revision: u64) -> bool {
         Target::CreateRevision(given) | Target::ModRevision(given) => given > revision,
         // A deadline is shown as a lease, whose number depends on a revision.
         Target::Digest(_) | Target::Lease(_) => true,
-        Target::Version(_) | Target::Value(_) | Target::Number(_) | Target::UnusedIdempotencyKey => false,
+        Target::Version(_) | Target::Value(_) | Target::Number(_) => false,
+        Target::UnusedIdempotencyKey | Target::Members(_) => false,
     });
     compares
         || txn.ops().any(|op| match op {

@@ -8,11 +8,12 @@ use stream::Change;
 use types::limits::{OUTCOME_BYTES_MAX, TXN_READ_BYTES_MAX};
 
 use super::layout::{Draft, read_bytes};
-use super::{run::Shard, state::DecisionRecord, step::Decide, vote::try_command};
+use super::state::{DecisionRecord, DraftRecords};
+use super::{run::Shard, step::Decide, vote::try_command};
 use crate::dispatch::{command::Command, run::run};
-use crate::features::idempotency::{is_success, uses_key};
+use crate::features::idempotency::{IdempotencyTerms, is_success, uses_key};
 use crate::features::streams;
-use crate::features::txn::{self, Txn};
+use crate::features::txn::{self, Member, Txn};
 use crate::outcome::step::{Decision, StepOutcome, StepRefusal, is_refusal};
 use crate::outcome::txn::{TxnOutcome, TxnRefusal};
 use crate::outcome::{Effect, Outcome, codec::encode_outcome, lease::LeaseOutcome};
@@ -20,6 +21,11 @@ use crate::{keys::bounds::Bounds, rows::restore};
 
 impl Shard<'_> {
     pub(super) fn decide(&mut self, decide: &Decide) -> Result<Effect, StoreError> {
+        if let Some((once, command)) = self.once.zip(decide.part.command.as_ref())
+            && let Some(members) = command.members()
+        {
+            return self.decide_merged(decide, once, command, members);
+        }
         // The votes of a retry show the state after the first run, so the record comes first.
         let mut once = self.once.filter(|_| !(has_bug!(VotesBeforeRecord) && decide.has_objection()));
         let mut unused = None;
@@ -51,13 +57,49 @@ impl Shard<'_> {
             }
             return Ok(Effect::Done { outcome, deduplicated: false });
         }
-        let succeeded = has_succeeded(&own);
         // The other shards assign their numbers at their Finish. The record has provisional numbers until the Forget
         // replaces them, and the decision holds the key meanwhile.
         let once = once.map(|once| (once.key.record_key().into_owned(), decide.draft(own.clone())));
         if let Some((key, (_, draft))) = unused.zip(once.as_ref()) {
             self.idempotency().complete(key, Some(&draft.clone().complete(&BTreeMap::new())))?;
         }
+        self.conclude(
+            decide,
+            own,
+            once.map_or(DraftRecords::Nothing, |(key, draft)| DraftRecords::One(key, draft)),
+        )
+    }
+
+    /// Decides a merged transaction, whose home has this command.
+    fn decide_merged(
+        &mut self,
+        decide: &Decide,
+        once: &IdempotencyTerms,
+        command: &Command,
+        members: &[Member],
+    ) -> Result<Effect, StoreError> {
+        let requests = command.member_requests(&once.key);
+        if !self.idempotency().admits_members(once, &requests)? {
+            return Ok(Effect::KeyReused);
+        }
+        let own = self.run_own(decide)?;
+        if is_refusal(&own) {
+            return Ok(Effect::Done { outcome: decide.layout.refusal(own), deduplicated: false });
+        }
+        let draft = decide.draft(own.clone());
+        let whole = draft.clone().complete(&BTreeMap::new());
+        self.idempotency().complete_members(
+            once,
+            &requests,
+            members.iter().map(|member| member.outcome(&whole)),
+        )?;
+        let keys = requests.iter().map(|(key, _)| key.record_key().into_owned()).collect();
+        self.conclude(decide, own, DraftRecords::Merged(keys, members.to_vec(), draft))
+    }
+
+    /// Stores the decision of a request whose home has applied its part.
+    fn conclude(&mut self, decide: &Decide, own: Outcome, once: DraftRecords) -> Result<Effect, StoreError> {
+        let succeeded = has_succeeded(&own);
         let decision = decide.decision(self.bounds.position.index, succeeded);
         if let Some(decision) = decision.clone() {
             self.commits.add_decision(&mut self.records, DecisionRecord { decision, once })?;
@@ -87,7 +129,10 @@ impl Shard<'_> {
             types::mark!("convoy_guess_wrong");
             return Ok(out_of_order(state.revision));
         }
-        let outcome_bytes_max = self.once.map(|_| OUTCOME_BYTES_MAX);
+        // The records of a merged transaction need the results, but each has only the few of its member.
+        let is_merged = part.command.as_ref().and_then(Command::members).is_some();
+        let must_fit = self.once.is_some() && !(is_merged && decide.has_results.then);
+        let outcome_bytes_max = must_fit.then_some(OUTCOME_BYTES_MAX);
         let bounds = Bounds { reserved: self.commits.reserved(), outcome_bytes_max, ..self.bounds };
         if let Some(Command::StreamTxn { streams, .. }) = &part.command
             && let Some(refused) = streams::refuse_routes(rows, group, state, streams, bounds)?
@@ -113,9 +158,9 @@ impl Shard<'_> {
         // Only the home's outcome tells the branch and the size of the response.
         let reads = decide.read_bytes.then > 0 || decide.read_bytes.otherwise > 0;
         let may_take_both = decide.may_take(true) && decide.may_take(false);
-        if self.once.is_some() || reads || decide.has_objection() || !may_take_both {
+        if must_fit || reads || decide.has_objection() || !may_take_both {
             let (tried, _) = try_command(rows, group, state, command.clone(), bounds)?;
-            if let Some(refused) = decide.refusal(tried, self.once.is_some(), state.revision) {
+            if let Some(refused) = decide.refusal(tried, must_fit, state.revision) {
                 return Ok(refused);
             }
         }
@@ -138,7 +183,7 @@ impl Decide {
     }
 
     /// The refusal of the request, if the home's part would have this outcome.
-    fn refusal(&self, own: Outcome, has_key: bool, revision: u64) -> Option<Outcome> {
+    fn refusal(&self, own: Outcome, must_fit: bool, revision: u64) -> Option<Outcome> {
         if is_refusal(&own) {
             return Some(own);
         }
@@ -152,7 +197,7 @@ impl Decide {
         let refusal = if self.read_bytes.get(succeeded).saturating_add(read_bytes(&own)) > TXN_READ_BYTES_MAX
         {
             TxnRefusal::TooManyBytes
-        } else if has_key && !(*self.has_results.get(succeeded) && fits_record(self.draft(own))) {
+        } else if must_fit && !(*self.has_results.get(succeeded) && fits_record(self.draft(own))) {
             TxnRefusal::OutcomeTooLarge
         } else {
             return None;

@@ -10,7 +10,7 @@ use super::part::Part;
 use super::step::{Age, Decide, Step};
 use crate::dispatch::{command::Command, fingerprint::client_fingerprint};
 use crate::features::lease::{GuestCommand, LeaseCommand, guest_shards, lock_shard};
-use crate::features::txn::{Keys, Target, Txn, TxnOp};
+use crate::features::txn::{Keys, Txn, TxnOp};
 use crate::keys::fence::Fence;
 use crate::outcome::Outcome;
 use crate::outcome::step::{Assigned, AttemptId, Branches, Premise, Vote};
@@ -275,9 +275,10 @@ fn split(txn: &Txn, home: u32, sharding: Sharding) -> Result<(BTreeMap<u32, Txn>
     let mut txns = BTreeMap::from([(home, Txn::default())]);
     let mut layout = TxnLayout { key_shard, ..TxnLayout::default() };
     for compare in &txn.compares {
-        let source = match compare.target {
-            Target::UnusedIdempotencyKey => Source::One(home),
-            _ => Source::of_keys(&compare.keys, sharding),
+        let source = if compare.target.is_mark() {
+            Source::One(home)
+        } else {
+            Source::of_keys(&compare.keys, sharding)
         };
         source
             .shards(sharding)

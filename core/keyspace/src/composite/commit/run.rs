@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use storage::StoreError;
 use stream::{Change, Markers};
 
-use super::state::{CommitState, DecisionRecord, OpenPart, PartRecord, Stage};
+use super::state::{CommitState, DecisionRecord, DraftRecords, OpenPart, PartRecord, Stage};
 use super::step::{Age, Step};
 use super::{part::Part, vote};
 use crate::dispatch::{command::Command, run::run};
@@ -50,8 +50,10 @@ impl<'a> Shard<'a> {
             Step::Forget { decisions } => {
                 for (attempt, assigned) in decisions {
                     let record = self.commits.take_decision(&mut self.records, attempt)?;
-                    if let Some((key, draft)) = record.and_then(|record| record.once) {
-                        self.idempotency().replace_outcome(&key, &draft.complete(&assigned))?;
+                    for (key, outcome) in
+                        record.map(|record| record.once.complete(&assigned)).unwrap_or_default()
+                    {
+                        self.idempotency().replace_outcome(&key, &outcome)?;
                     }
                 }
                 StepOutcome::Done
@@ -195,7 +197,7 @@ pub(crate) fn decide_markers(
             needs_clocks: true,
             markers: Some(markers),
         };
-        commits.add_decision(records, DecisionRecord { decision, once: None })?;
+        commits.add_decision(records, DecisionRecord { decision, once: DraftRecords::Nothing })?;
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use types::rows::{CommitRow, RaftRow};
 use super::step::{Age, Step};
 use super::{layout::Draft, part::Part};
 use crate::dispatch::command::Command;
+use crate::features::txn::Member;
 use crate::keys::bounds::{CommitFacts, Reservations};
 use crate::keys::holds::{Access, Footprint, HoldIndex};
 use crate::outcome::Outcome;
@@ -116,17 +117,45 @@ pub(super) struct OpenPart {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct DecisionRecord {
     pub decision: Decision,
-    /// The request's idempotency key, with the response that still lacks its assigned numbers.
-    pub once: Option<(Vec<u8>, Draft)>,
+    pub once: DraftRecords,
+}
+
+/// The keys of the idempotency records that a Decide has stored, with the response that still lacks its assigned numbers.
+/// The first two variants have the encoding of an `Option`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum DraftRecords {
+    Nothing,
+    One(Vec<u8>, Draft),
+    /// A key for each member. Written from cluster version 13 on.
+    Merged(Vec<Vec<u8>>, Vec<Member>, Draft),
+}
+
+impl DraftRecords {
+    /// Each key, with its final outcome.
+    pub fn complete(self, assigned: &BTreeMap<u32, Assigned>) -> Vec<(Vec<u8>, Outcome)> {
+        match self {
+            DraftRecords::Nothing => Vec::new(),
+            DraftRecords::One(key, draft) => vec![(key, draft.complete(assigned))],
+            DraftRecords::Merged(keys, members, draft) => {
+                let whole = draft.complete(assigned);
+                keys.into_iter()
+                    .zip(members)
+                    .filter_map(|(key, member)| Some((key, member.outcome(&whole)?)))
+                    .collect()
+            }
+        }
+    }
 }
 
 impl DecisionRecord {
-    /// A retry must not read provisional numbers, so the decision holds the key.
+    /// A retry must not read provisional numbers, so the decision holds the keys.
     fn holds(&self) -> Footprint {
-        self.once
-            .as_ref()
-            .map(|(key, _)| Footprint::of_idempotency_key(key, Access::Write))
-            .unwrap_or_default()
+        let keys: &[Vec<u8>] = match &self.once {
+            DraftRecords::Nothing => &[],
+            DraftRecords::One(key, _) => std::slice::from_ref(key),
+            DraftRecords::Merged(keys, ..) => keys,
+        };
+        Footprint::of_idempotency_keys(keys, Access::Write)
     }
 }
 

@@ -17,7 +17,7 @@ mod recoveries;
 mod restores;
 mod summary;
 
-use std::ops::ControlFlow;
+use std::{collections::BTreeSet, ops::ControlFlow};
 
 use storage::{GroupState, StoreError, WriteRows};
 use types::GroupId;
@@ -175,7 +175,52 @@ impl<'a> IdempotencyTable<'a> {
         self.add(summary, once, fingerprint, outcome)
     }
 
-    /// Stores the record of a key that has none, and forgets old keys of the same kind.
+    /// Advances the clock like [`IdempotencyTable::look_up`], and tells whether a merged transaction may run. Any record
+    /// stops it, since only the member's own request can tell what the record means.
+    pub(crate) fn admits_members(
+        &mut self,
+        once: &IdempotencyTerms,
+        members: &[(IdempotencyKey, Request<'_>)],
+    ) -> Result<bool, StoreError> {
+        let before = self.summary()?;
+        let summary = before.after(once.elapsed_ms);
+        if summary.now_ms > before.now_ms {
+            self.save(&summary)?;
+        }
+        let mut seen = BTreeSet::new();
+        for (key, request) in members {
+            let may_overlap = summary.has_owners || !key.owner().is_empty();
+            if !seen.insert(key.record_key())
+                || outcomes::find(self.rows, self.group, &key.record_key())?.is_some()
+                || may_overlap && outcomes::overlap(self.rows, self.group, key, *request)?.is_some()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Stores the outcomes of [admitted](IdempotencyTable::admits_members) members. A member without an outcome leaves
+    /// its key unused.
+    pub(crate) fn complete_members(
+        &mut self,
+        once: &IdempotencyTerms,
+        members: &[(IdempotencyKey, Request<'_>)],
+        outcomes: impl Iterator<Item = Option<Outcome>>,
+    ) -> Result<(), StoreError> {
+        let before = self.summary()?;
+        let mut summary = before;
+        for ((key, request), outcome) in members.iter().zip(outcomes) {
+            let Some(outcome) = outcome else { continue };
+            types::mark!("result_merged");
+            self.push(&mut summary, (key, once.retention), request.fingerprint, &outcome)?;
+            if has_bug!(MergeForgetsMembers) {
+                break;
+            }
+        }
+        if summary == before { Ok(()) } else { self.save(&summary) }
+    }
+
     fn add(
         &mut self,
         mut summary: Summary,
@@ -183,17 +228,27 @@ impl<'a> IdempotencyTable<'a> {
         fingerprint: Fingerprint,
         outcome: &Outcome,
     ) -> Result<(), StoreError> {
-        let retention = once.retention;
-        let is_apart = retention.automatic.is_some() && once.key.is_automatic();
+        self.push(&mut summary, (&once.key, once.retention), fingerprint, outcome)?;
+        self.save(&summary)
+    }
+
+    /// Stores the record of a key that has none, and forgets old keys of the same kind. The caller saves the summary.
+    fn push(
+        &mut self,
+        summary: &mut Summary,
+        (key, retention): (&IdempotencyKey, Retention),
+        fingerprint: Fingerprint,
+        outcome: &Outcome,
+    ) -> Result<(), StoreError> {
+        let is_apart = retention.automatic.is_some() && key.is_automatic();
         let kind = if is_apart { KeyKind::Automatic } else { KeyKind::Chosen };
         let now_ms = summary.now_ms;
         summary.adopt(retention);
-        summary.has_owners |= !once.key.owner().is_empty();
-        let key = once.key.record_key();
+        summary.has_owners |= !key.owner().is_empty();
+        let key = key.record_key();
         self.insert_outcome(&key, fingerprint, &encode_outcome(outcome));
-        self.enqueue(&mut summary, kind, &key, now_ms);
-        self.forget(&mut summary, kind, retention, FORGOTTEN_MAX)?;
-        self.save(&summary)
+        self.enqueue(summary, kind, &key, now_ms);
+        self.forget(summary, kind, retention, FORGOTTEN_MAX)
     }
 
     /// Puts a key at the end of the order in which keys are forgotten.

@@ -3,7 +3,7 @@
 //! Parts are read one by one, so a few bytes cannot claim many parts.
 
 use super::messages::{CompareBody, OpBody, RelationKind, TargetKind, TxnHead};
-use super::{Compare, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp};
+use super::{Compare, Keys, Member, PutLease, PutValue, Relation, Target, Txn, TxnOp};
 use crate::outcome::txn_codec::{DECODED_PARTS_MAX, OpKind, Parts};
 use crate::rows::encoding::{DecodeError, append, lease_from_wire, lease_to_wire};
 use crate::rows::{digest::RangeDigest, range::KeyRange};
@@ -79,6 +79,7 @@ impl From<&Compare> for CompareBody {
             Target::Number(number) => (TargetKind::Number, number.cast_unsigned(), Vec::new()),
             Target::Digest(digest) => (TargetKind::Digest, 0, digest.0.to_vec()),
             Target::UnusedIdempotencyKey => (TargetKind::UnusedIdempotencyKey, 0, Vec::new()),
+            Target::Members(members) => (TargetKind::Members, 0, stream::encode(members, Vec::new())),
         };
         let relation = match compare.relation {
             Relation::Equal => RelationKind::Equal,
@@ -102,6 +103,10 @@ fn compare(body: CompareBody) -> Option<Compare> {
         TargetKind::Number => Target::Number(body.number.cast_signed()),
         TargetKind::Digest => Target::Digest(RangeDigest(body.value.try_into().ok()?)),
         TargetKind::UnusedIdempotencyKey => Target::UnusedIdempotencyKey,
+        TargetKind::Members => {
+            let members: Vec<Member> = stream::decode(&body.value).ok()?;
+            members.iter().all(Member::is_valid).then_some(Target::Members(members))?
+        }
     };
     let relation = match RelationKind::try_from(body.relation).ok()? {
         RelationKind::Equal => Relation::Equal,

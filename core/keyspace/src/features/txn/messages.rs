@@ -25,6 +25,7 @@ pub enum TargetKind {
     Number = 5,
     Digest = 6,
     UnusedIdempotencyKey = 7,
+    Members = 8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]

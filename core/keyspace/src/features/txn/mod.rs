@@ -9,6 +9,7 @@
 
 mod codec;
 mod footprint;
+mod member;
 mod messages;
 mod read_set;
 mod run;
@@ -22,10 +23,12 @@ use types::LeaseId;
 use crate::outcome::txn_codec::NESTING_MAX;
 use crate::rows::{digest::RangeDigest, range::KeyRange};
 
+pub use member::Member;
 pub use read_set::ReadSet;
 
 pub(crate) use codec::{decode_txn, encode_txn};
 pub(crate) use footprint::add_footprint;
+pub(crate) use member::Share;
 pub(crate) use run::{apply, compare_each, read};
 pub(crate) use shards::A_TXN;
 pub(crate) use size::{UNCACHED_WEIGHT, count_changes, may_supersede_much};
@@ -61,6 +64,16 @@ pub enum Target {
     /// The mark of [`Txn::remember_success`]. It concerns no keys, and always holds: a request whose idempotency key
     /// is used up does not run.
     UnusedIdempotencyKey,
+    /// The mark of a [merged](crate::Merger) transaction. It always holds too: the transaction does not run if the
+    /// idempotency key of a member is used up.
+    Members(Vec<Member>),
+}
+
+impl Target {
+    /// Whether the compare only marks its transaction, and concerns no keys.
+    pub(crate) fn is_mark(&self) -> bool {
+        matches!(self, Target::UnusedIdempotencyKey | Target::Members(_))
+    }
 }
 
 /// Required relation of the found property to the given value.
@@ -197,8 +210,25 @@ impl Txn {
     /// Lets all runs of a client's function share one idempotency key. Only a success uses the key up. Shard 0 decides
     /// the transaction, so it finds the key whichever shards an earlier run has used.
     pub fn remember_success(&mut self) {
+        self.mark(Target::UnusedIdempotencyKey);
+    }
+
+    pub(crate) fn set_members(&mut self, members: Vec<Member>) {
+        self.mark(Target::Members(members));
+    }
+
+    /// The members, if the transaction is merged.
+    pub(crate) fn members(&self) -> Option<&[Member]> {
+        if let Target::Members(members) = &self.compares.last()?.target {
+            Some(members.as_slice())
+        } else {
+            None
+        }
+    }
+
+    fn mark(&mut self, target: Target) {
         let keys = Keys::Range(KeyRange { start: Vec::new(), end: Some(Vec::new()) });
-        self.compares.push(Compare { keys, target: Target::UnusedIdempotencyKey, relation: Relation::Equal });
+        self.compares.push(Compare { keys, target, relation: Relation::Equal });
     }
 
     /// Whether [`Txn::remember_success`] applies.
@@ -208,7 +238,7 @@ impl Txn {
 
     /// The keys of the compares at this level.
     pub fn compared_keys(&self) -> impl Iterator<Item = &Keys> {
-        let of_keys = self.compares.iter().filter(|compare| compare.target != Target::UnusedIdempotencyKey);
+        let of_keys = self.compares.iter().filter(|compare| !compare.target.is_mark());
         of_keys.map(|compare| &compare.keys)
     }
 

@@ -269,7 +269,7 @@ fn meta_holds(compare: &Compare, meta: Option<RowMeta>) -> bool {
         Target::ModRevision(revision) => (meta.map_or(0, |meta| meta.mod_revision), revision),
         Target::Lease(lease) => (meta.and_then(|meta| meta.lease).map_or(0, |lease| lease.0), lease),
         Target::Value(_) | Target::Digest(_) => return false,
-        Target::UnusedIdempotencyKey => return true,
+        Target::UnusedIdempotencyKey | Target::Members(_) => return true,
         Target::Number(given) => return relates(compare.relation, &0, &given),
     };
     relates(compare.relation, &found, &given)

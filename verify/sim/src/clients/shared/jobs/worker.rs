@@ -1,9 +1,9 @@
 //! A worker of the shared group. It sends every kind of result, abandons jobs, and returns with old tokens.
 
-use std::{future::ready, rc::Rc};
+use std::{cell::Cell, future::ready, rc::Rc};
 
 use futures_util::future::{join, join_all};
-use keyspace::{Command, Outcome, Txn, TxnOp, TxnOutcome};
+use keyspace::{Command, Merged, Merger, Outcome, Txn, TxnOp, TxnOutcome};
 use node::{Node, Op, Reply, ReplyBody, Request};
 use scenario::swarm::Feature;
 use stream::{
@@ -16,7 +16,7 @@ use stream::{
         },
     },
 };
-use types::{Applied, ClusterVersion, ErrorCode, Problem};
+use types::{Applied, ClusterVersion, ErrorCode, Problem, Sharding};
 
 use super::{COUNTERS, GROUP, Queue, STREAMS, TOTAL, flow::DOWN, number_of};
 use crate::{
@@ -95,7 +95,7 @@ struct Finish {
     request: Request,
     first_sent_us: u64,
     /// Whether an attempt may have been applied.
-    is_open: bool,
+    is_open: Cell<bool>,
     /// The outcome in the last response that the worker has received.
     outcome: Option<JobOutcome>,
 }
@@ -191,7 +191,22 @@ impl Exchange {
         Response { sent_us, worked, transacted }
     }
 
+    /// Sends the transactions as a node does: merged, and then each alone unless that has succeeded. A cluster of an
+    /// earlier version refuses the merged transaction.
     async fn transact(&self, client: &Customer) -> Vec<Result<Reply, Problem>> {
+        // The shards only select the revisions in the responses, which no worker reads.
+        let mut merger = Merger::new(Sharding::ONE);
+        for finish in &self.finishes {
+            let is_member = matches!(&finish.request.op, Op::Once(key, command) if merger.add(key, command));
+            assert!(is_member, "transactions that only increment can be merged");
+        }
+        if let Some(Merged { key, command, members }) = merger.finish() {
+            match Reply::of_members(client.attempt(request(Op::Once(key, command))).await, &members) {
+                Ok(replies) => return replies.into_iter().map(Ok).collect(),
+                Err(Applied::NotApplied) => {}
+                Err(_) => self.finishes.iter().for_each(|finish| finish.is_open.set(true)),
+            }
+        }
         join_all(self.finishes.iter().map(|finish| client.attempt(finish.request.clone()))).await
     }
 }
@@ -252,6 +267,8 @@ impl<'a> Worker<'a> {
         if !self.former.is_empty() && client.chance(500) {
             self.running.push(self.former.swap_remove(client.below(self.former.len() as u64) as usize));
         }
+        // Only several transactions of one request are merged.
+        let prefers_transactions = client.chance(150);
         for job in std::mem::take(&mut self.running) {
             let (error, delay_ms) = ("the handler has failed".to_owned(), self.queue.draw_delay_ms(client));
             let is_down = self.queue.history.borrow().jobs[&job.0].key == DOWN;
@@ -265,7 +282,7 @@ impl<'a> Worker<'a> {
                     self.former.push(job);
                     continue;
                 }
-                20..34 if finishing_jobs.len() < FINISHES_MAX => {
+                drawn if (drawn < 34 || prefers_transactions) && finishing_jobs.len() < FINISHES_MAX => {
                     finishing_jobs.push(job.clone());
                     self.former.extend(client.chance(300).then_some(job));
                     continue;
@@ -318,7 +335,7 @@ impl<'a> Worker<'a> {
             request: once(client.unique(), finishing(&job)),
             job,
             first_sent_us: client.now_us(),
-            is_open: false,
+            is_open: Cell::new(false),
             outcome: None,
         };
         let finishes = finishing_jobs.into_iter().map(finish).collect();
@@ -349,8 +366,9 @@ impl<'a> Worker<'a> {
             for (finish, response) in exchange.finishes.iter_mut().zip(transacted) {
                 let outcome = outcome_of(response);
                 // A new era or a leap of the clocks may have ended the key, so a repetition proves no failure then.
-                let may_be_forgotten = finish.is_open && (client.is_cut() || self.queue.weeks > 0);
-                finish.is_open |= !matches!(outcome, Ok(JobOutcome::Fenced) | Err(Applied::NotApplied));
+                let may_be_forgotten = finish.is_open.get() && (client.is_cut() || self.queue.weeks > 0);
+                *finish.is_open.get_mut() |=
+                    !matches!(outcome, Ok(JobOutcome::Fenced) | Err(Applied::NotApplied));
                 let is_proof = |outcome: &_| *outcome == JobOutcome::Applied || !may_be_forgotten;
                 finish.outcome = outcome.ok().filter(is_proof).filter(|_| received.is_some());
             }
@@ -365,7 +383,9 @@ impl<'a> Worker<'a> {
             client.back_off().await;
         };
         // Only the last response counts, so a repetition that misses its first outcome leaves a counter without a cause.
-        for finish in exchange.finishes.iter().filter(|finish| finish.is_open || finish.outcome.is_some()) {
+        for finish in
+            exchange.finishes.iter().filter(|finish| finish.is_open.get() || finish.outcome.is_some())
+        {
             self.note_report(&finish.job, JobAction::Ack, true, finish.outcome, finish.first_sent_us);
         }
         has_succeeded
