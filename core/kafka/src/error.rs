@@ -224,6 +224,7 @@ fn refusal_code(refusal: &Refusal, role: Role) -> Code {
         Refusal::Invalid(_)
         | Refusal::InvalidDelay(_)
         | Refusal::Taken
+        | Refusal::UntrackedJob { .. }
         | Refusal::Replaced(_)
         | Refusal::Fenced
         | Refusal::JobFenced

@@ -63,6 +63,15 @@ impl Queue {
             Ok(ReplyBody::Outcome(Outcome::Stream { result: Err(Refusal::Taken), .. })) => {
                 (0, self.rows_max.div_ceil(2))
             }
+            // Shard 0 has lost track of an earlier job. It gets the offset now, and the next page has its decision.
+            Ok(ReplyBody::Outcome(Outcome::Stream {
+                result: Err(Refusal::UntrackedJob { at, name, offset }),
+                ..
+            })) => {
+                self.unique.retain(|job| job.0 == at && job.2 == name);
+                positions.push(RecordPosition { partition: at.partition, offset: Some(offset), delay: None });
+                (0, self.rows_max.div_ceil(2))
+            }
             Ok(ReplyBody::Outcome(
                 Outcome::StreamTxn { appended, .. } | Outcome::Across { appended, .. },
             )) => {

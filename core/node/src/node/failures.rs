@@ -72,7 +72,7 @@ fn failure_of(result: &Result<Reply, Problem>) -> Option<ErrorCode> {
     let code = match result {
         Err(problem) if !steps::is_restart(problem) => problem.code,
         Ok(Reply { body: ReplyBody::Outcome(Outcome::Stream { result: Err(refusal), .. }), .. })
-            if *refusal != Refusal::Taken =>
+            if !matches!(refusal, Refusal::Taken | Refusal::UntrackedJob { .. }) =>
         {
             Problem::from(refusal.clone()).code
         }

@@ -14,8 +14,9 @@ use keyspace::{
 };
 use node::{CatalogOp, Op, Reply, ReplyBody, Request};
 use stream::{
-    Answer, Bounds, Change, ChangeResult, Cleanup, DelayedChange, Due, Fetch, FetchResults, JobAction,
-    JobHolder, JobToken, NewRecord, Query, ReclaimStep, Refusal, Stream, TxnStep,
+    Answer, Bounds, Change, ChangeResult, Cleanup, DelayedChange, Dispatch, Due, Fetch, FetchResults,
+    JobAction, JobHolder, JobKey, JobToken, NewRecord, Partition, PartitionAction, Query, ReclaimStep,
+    Refusal, Stream, TxnStep,
     compact::Reclaimer,
     consume::{
         Streams,
@@ -322,6 +323,30 @@ fn a_partition_in_any_shard_refuses_named_records_while_it_is_full() {
     shop.finish_from(0).unwrap();
     shop.reclaim_all();
     (0..SHARDS).for_each(|partition| shop.put_unique(partition).unwrap());
+}
+
+#[test]
+fn a_labelled_unique_job_keeps_its_name_after_shard_0_has_lost_its_offset() {
+    let shop = Shop::with_jobs(three(), queue(Cleanup::Consumed));
+    shop.finish_from(0).unwrap();
+    let stream = shop.describe().0;
+    let partition = (0..SHARDS).find(|partition| stream.shard_of(*partition, SHARDS) > 0).unwrap();
+    let put = || {
+        shop.put_unique(partition).unwrap();
+        shop.pass_s(1);
+        shop.describe().1[partition as usize].end - JOBS
+    };
+    assert_eq!(put(), 1);
+    // After a lost report, shard 0 still has the offset of the name's earlier job.
+    let earlier =
+        PartitionAction::Dispatch(Dispatch::Appended { name: format!("job/{partition}"), offset: 0 });
+    let report = TxnStep::routed(Partition::new("s", partition), stream.route(SHARDS), earlier);
+    shop.transact(Vec::new(), vec![report]).unwrap();
+    // The cancellation of a key without jobs labels all jobs.
+    while done(jobs::cancel_key(&shop, ("g", "s"), &JobKey(Some("none".into())))).unwrap().more {}
+    assert_eq!(put(), 1);
+    assert_eq!(shop.work(Vec::new(), 9).unwrap().len(), 1);
+    assert_eq!(put(), 2);
 }
 
 #[test]

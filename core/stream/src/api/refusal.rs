@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use types::{ErrorCode, Problem, Reason, phrases};
 
+use crate::Partition;
 use crate::limits::{DELAYED_BYTES_MAX, SCHEDULE_BYTES_MAX};
 
 /// A refusal. It converts to a [`Problem`].
@@ -100,6 +101,9 @@ pub enum Refusal {
         "limits, order and pauses of keys need one partition, since more partitions would move or split the keys of stream {0:?}"
     )]
     KeysNeedOnePartition(String),
+    /// Only the dispatcher gets it, and passes the offset on to shard 0.
+    #[error("shard 0 does not know the unique job {name:?} at offset {offset}")]
+    UntrackedJob { at: Partition, name: String, offset: u64 },
 }
 
 impl Refusal {
@@ -193,7 +197,7 @@ impl From<Refusal> for Problem {
             ),
             Refusal::JobFenced => (Fenced, "drop the job: another worker may have it, or has finished it"),
             Refusal::Replaced(_) => (Conflict, "read it again, and decide again"),
-            Refusal::Taken => (Conflict, "send the request again"),
+            Refusal::Taken | Refusal::UntrackedJob { .. } => (Conflict, "send the request again"),
             Refusal::Fenced => (Fenced, "poll again: another member may have got these records"),
             Refusal::Recreated(_) | Refusal::InGap { .. } => {
                 (Fenced, "discard the polled records, and poll again")

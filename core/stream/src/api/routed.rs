@@ -1,7 +1,7 @@
 //! The steps of a transaction in a keyspace with several shards. Each step names its shard through its stream's route,
 //! so the commit divides a transaction without any state.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,15 @@ pub struct RoutedStep {
     pub at: Partition,
     pub route: Route,
     pub action: PartitionAction,
+}
+
+/// The jobs of a partition that a declared group has taken, as shard 0 tells them to the partition's shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakenJobs {
+    /// All jobs below these offsets are taken, and none above them.
+    pub partly: Range<u64>,
+    /// The offset of a taken job with the same name.
+    pub of_name: Option<u64>,
 }
 
 /// The effect of a [`RoutedStep`]. A record is as its client has sent it, and goes to the step's partition.
@@ -42,9 +51,9 @@ pub enum PartitionAction {
     Dispatch(Dispatch),
     /// Appends the record of a `Dispatch`, whatever the stream's limits are by now.
     AppendDue(NewRecord),
-    /// An `AppendDue` for a unique job, unless the partition has a job of that name at or above `untaken_from`. The
-    /// outcome has the position of either job.
-    AppendUnique { name: String, record: NewRecord, untaken_from: u64 },
+    /// An `AppendDue` for a unique job, unless the partition has an untaken job of that name. The outcome has the
+    /// position of either job. Refused with `UntrackedJob` if `taken` does not tell the state of the earlier job.
+    AppendUnique { name: String, record: NewRecord, taken: TakenJobs },
     /// An `Append` of a transaction that consumes records. A full queue takes it, since the transaction may drain that queue.
     AppendOfConsumer(NewRecord),
     /// In shard 0: refused with `Taken` unless the jobs that were finished under this proof are still finished.

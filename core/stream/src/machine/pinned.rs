@@ -75,7 +75,7 @@ const _: () = {
     assert!(delayed::NAMED_NUMBERS_FROM == 1 << 63);
     assert!(delayed::ADOPTED_BYTES == 2_097_152);
     assert!(delayed::UNIQUE_JOB == 2);
-    assert!(delayed::UNTAKEN_FROM == 3);
+    assert!(delayed::TAKEN_UNTIL == 3);
     assert!(delayed::RECORDS_PER_TICK == 1_024);
     assert!(delayed::BYTES_PER_TICK == 2_097_152);
     assert!(delayed::HELD_PAUSE_MS == 1_000);

@@ -123,8 +123,8 @@ fn run_routed(entry: &mut Entry<'_>, cache: &mut GroupCache, step: RoutedStep) -
         Append(record) | AppendInBatch(_, record) | AppendOfConsumer(record) => {
             return appends::append_to(entry, stream, &[record], partition);
         }
-        AppendUnique { name, record, untaken_from } => {
-            return Ok(vec![delayed::append_unique(entry, (stream, place), &name, record, untaken_from)?]);
+        AppendUnique { name, record, taken } => {
+            return Ok(vec![delayed::append_unique(entry, (stream, place), &name, record, taken)?]);
         }
         Delayed(change) => return Ok(vec![delayed::change(entry, stream, change)?]),
         Dispatch(dispatch) => delayed::dispatch(entry, stream, at.partition, dispatch)?,

@@ -12,7 +12,7 @@ use super::schema::{DelayedRow, Label, NameRule, Totals, key, time_and_number};
 use super::{find, insert, remove, schedules, unique};
 use crate::limits::PAGE_BYTES_MAX;
 use crate::machine::base::{Entry, Read, Rows, Step, require};
-use crate::machine::{catalog, jobs};
+use crate::machine::catalog;
 use crate::{DelayedKind, Dispatch, Partition, PartitionAction, Refusal, Stream, TxnStep};
 
 /// For each shard, the wall time from which [`dispatch_page`] has work for its partitions.
@@ -61,12 +61,9 @@ pub fn dispatch_page(rows: &dyn ReadRows, first: GroupId, page: DispatchPage) ->
             }
             None if rule == Some(NameRule::Unique) => {
                 // The put may have come before shard 0 knew the offset of the last job. That job then stands for it.
-                let untaken_from = jobs::untaken_from(rows, stream, place)?;
-                let append = PartitionAction::AppendUnique {
-                    name: item.id.clone(),
-                    record: item.record,
-                    untaken_from,
-                };
+                let taken = unique::taken_jobs(rows, stream, place, &item.id)?;
+                let append =
+                    PartitionAction::AppendUnique { name: item.id.clone(), record: item.record, taken };
                 let append = (!unique::job_waits(rows, stream, &item.id)?).then_some(append);
                 (Dispatch::Record { name: item.id, number }, append)
             }

@@ -31,7 +31,7 @@ use super::base::{Entry, Head, Read, Rows, Step, corrupt, number_in};
 use super::catalog;
 use crate::{DelayedKind, Route, Stream};
 use schema::{DelayedRow, Label, Slot, Totals, key, time_and_number};
-pub use schema::{UNIQUE_JOB, UNTAKEN_FROM};
+pub use schema::{TAKEN_UNTIL, UNIQUE_JOB};
 pub use {backups::*, changes::*, dispatch::*, queries::*, schedules::*, ticks::*, unique::*};
 
 impl Totals {
@@ -155,7 +155,7 @@ fn remove(entry: &mut Entry<'_>, slot: Slot, row: &DelayedRow) -> Read {
 
 /// Removes up to `limit` rows of a deleted stream. Returns whether more may remain.
 pub fn remove_of_stream(entry: &mut Entry<'_>, stream: u64, limit: usize) -> Step<bool> {
-    entry.purge(key::untaken_from((stream, 0)).onwards(2))?;
+    entry.purge(key::taken_until((stream, 0)).onwards(2))?;
     let Some(counts) = entry.get(&key::counts(stream))? else { return Ok(false) };
     let slots = match &counts.first {
         Some((due_ms, id)) => {

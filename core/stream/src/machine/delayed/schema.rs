@@ -11,8 +11,8 @@ use crate::{DelayedItem, DelayedKind, Due, NewRecord, Schedule, api::ASSIGNED};
 
 /// The first number in the key of a [`UniqueJob`]. The lower numbers are those of [`DelayedKind`].
 pub const UNIQUE_JOB: u64 = 2;
-/// The first number in the key of [`key::untaken_from`].
-pub const UNTAKEN_FROM: u64 = 3;
+/// The first number in the key of [`key::taken_until`].
+pub const TAKEN_UNTIL: u64 = 3;
 
 keys! {
     /// A record that a tick appends.
@@ -24,8 +24,8 @@ keys! {
     by_id(kind: DelayedKind, stream: u64, id: &str) -> Slot = DelayedId[kind as u64, stream] + id;
     /// In shard 0, and in the shard of the job's partition.
     unique_job(stream: u64, name: &str) -> UniqueJob = DelayedId[UNIQUE_JOB, stream] + name;
-    /// Outside shard 0: the offset from which no job was taken when the partition got its last unique job.
-    untaken_from((stream, partition): Place) -> u64 = DelayedId[UNTAKEN_FROM, stream, partition.into()];
+    /// Outside shard 0: the offset below which all jobs were taken when the partition got its last unique job.
+    taken_until((stream, partition): Place) -> u64 = DelayedId[TAKEN_UNTIL, stream, partition.into()];
     /// Exists while a timer sweeps the unique jobs, and precedes their rows.
     sweep() -> bool = DelayedId[UNIQUE_JOB];
     /// The order of a stream's records. Schedules have none.

@@ -4,13 +4,14 @@
 //! know nothing of names. A missing row only allows a second job, and never drops a put.
 //!
 //! Shard 0 learns of an offset in another shard only after the append, and a failover can lose that message. So the
-//! partition's shard keeps such a row too, and drops the second job itself. Restores and recoveries keep only the rows
-//! that lie beside their records.
+//! partition's shard keeps such a row too, and drops the second job itself. If its offset alone does not tell whether
+//! the job waits, that shard refuses the dispatch with the offset, and shard 0 decides. Restores and recoveries keep only
+//! the rows that lie beside their records.
 
 use super::schema::{UniqueJob, key};
-use crate::machine::base::{Entry, Key, Place, Read, Rows, Step, Timer};
+use crate::machine::base::{Entry, Key, Place, Read, Rows, Step, Timer, require};
 use crate::machine::{catalog, jobs, partitions, partitions::Log};
-use crate::{NewRecord, RecordPosition, Stream};
+use crate::{NewRecord, Partition, RecordPosition, Refusal, Stream, TakenJobs};
 
 /// Rows that one timer examines.
 pub const SWEPT_PER_STEP: usize = 256;
@@ -20,15 +21,22 @@ pub const STEP_PAUSE_MS: u64 = 100;
 pub const SWEEP_PAUSE_MS: u64 = 60 * 1_000;
 
 impl UniqueJob {
-    /// Another shard than shard 0 has no queues, and answers as of its last unique job in the partition.
-    fn is_untaken(self, rows: &Rows<'_>, stream: &Stream) -> Read<bool> {
+    /// The offset under which the queues know the job; `None` if the partition has lost its record.
+    fn queued_offset(self, rows: &Rows<'_>, stream: &Stream) -> Read<Option<u64>> {
         if self.offset < partitions::known_log(rows, stream, self.place)?.bounds().start {
-            return Ok(false);
+            return Ok(None);
         }
-        let offset = partitions::before_open_gap(rows, self.place, self.offset)?;
+        partitions::before_open_gap(rows, self.place, self.offset).map(Some)
+    }
+
+    /// Whether the job's row stays. Shard 0 keeps it as long as the partition's shard would ask about the job. That shard
+    /// has no queues, and answers as of its last unique job in the partition.
+    fn is_needed(self, rows: &Rows<'_>, stream: &Stream) -> Read<bool> {
+        let Some(offset) = self.queued_offset(rows, stream)? else { return Ok(false) };
         match rows.shard() {
-            0 => jobs::is_untaken(rows, stream, self.place, offset),
-            _ => Ok(offset >= rows.get(&key::untaken_from(self.place))?.unwrap_or(0)),
+            0 if self.is_appended(rows)? => jobs::is_untaken(rows, stream, self.place, offset),
+            0 => Ok(offset >= jobs::partly_taken(rows, stream, self.place)?.start),
+            _ => Ok(offset >= rows.get(&key::taken_until(self.place))?.unwrap_or(0)),
         }
     }
 
@@ -40,7 +48,15 @@ impl UniqueJob {
 
 /// Whether the job of a name will begin after this moment, in each declared group.
 pub(super) fn job_waits(rows: &Rows<'_>, stream: &Stream, name: &str) -> Read<bool> {
-    rows.get(&key::unique_job(stream.id, name))?.map_or(Ok(false), |job| job.is_untaken(rows, stream))
+    let Some(job) = rows.get(&key::unique_job(stream.id, name))? else { return Ok(false) };
+    job.queued_offset(rows, stream)?
+        .map_or(Ok(false), |offset| jobs::is_untaken(rows, stream, job.place, offset))
+}
+
+/// The knowledge of shard 0 for the append of a name whose job does not [wait](job_waits).
+pub(super) fn taken_jobs(rows: &Rows<'_>, stream: &Stream, place: Place, name: &str) -> Read<TakenJobs> {
+    let last = rows.get(&key::unique_job(stream.id, name))?.filter(|job| job.place == place);
+    Ok(TakenJobs { partly: jobs::partly_taken(rows, stream, place)?, of_name: last.map(|job| job.offset) })
 }
 
 /// Appends a unique job, unless the partition has an untaken job of its name. Returns the position of the job that
@@ -50,17 +66,22 @@ pub fn append_unique(
     (stream, place): (&Stream, Place),
     name: &str,
     record: NewRecord,
-    untaken_from: u64,
+    taken: TakenJobs,
 ) -> Step<RecordPosition> {
     let (_, partition) = place;
     let position = |offset| RecordPosition { partition, offset: Some(offset), delay: None };
     if entry.shard() > 0 {
-        entry.rows.put(key::untaken_from(place), &untaken_from);
+        entry.rows.put(key::taken_until(place), &taken.partly.start);
         if let Some(job) = entry.get(&key::unique_job(stream.id, name))?
             && job.place == place
-            && job.is_untaken(entry, stream)?
+            && let Some(offset) = job.queued_offset(entry, stream)?
         {
-            return Ok(position(job.offset));
+            if offset >= taken.partly.end {
+                return Ok(position(job.offset));
+            }
+            let is_taken = offset < taken.partly.start || taken.of_name == Some(job.offset);
+            let (at, name) = (Partition::new(&stream.name, partition), name.to_owned());
+            require(is_taken || entry.is_decided, Refusal::UntrackedJob { at, name, offset: job.offset })?;
         }
     }
     let offset = Log::read(entry, place)?.bounds().end;
@@ -101,7 +122,7 @@ pub fn sweep_unique_jobs(entry: &mut Entry<'_>, from: Vec<u8>) -> Step {
             stream = catalog::by_id(entry, job.place.0)?;
         }
         let stays = match &stream {
-            Some(stream) => job.is_untaken(entry, stream)?,
+            Some(stream) => job.is_needed(entry, stream)?,
             // A stream has only its ID until its restore ends.
             None => catalog::name_of(entry, job.place.0)?.is_some(),
         };

@@ -1,5 +1,7 @@
 //! Queries about the jobs of shared groups: for clients, and for the higher parts.
 
+use std::ops::Range;
+
 use super::schema::{Queue, key};
 use super::{flow::Gate, key_queries};
 use crate::limits::OPEN_JOBS_MAX;
@@ -209,10 +211,18 @@ fn declared_queues(rows: &Rows<'_>, stream: &Stream, place: Place) -> Read<Optio
     Ok((!stream.contract.groups.is_empty()).then_some(queues))
 }
 
-/// The offset from which no declared group has taken a partition's jobs.
-pub fn untaken_from(rows: &Rows<'_>, stream: &Stream, place: Place) -> Read<u64> {
-    let Some(queues) = declared_queues(rows, stream, place)? else { return Ok(u64::MAX) };
-    Ok(queues.iter().map(|queue| queue.next).max().unwrap_or(0))
+/// The offsets among which only [`is_untaken`] tells a job's state. All earlier jobs are taken, and all later jobs are not.
+pub fn partly_taken(rows: &Rows<'_>, stream: &Stream, place: Place) -> Read<Range<u64>> {
+    let Some(queues) = declared_queues(rows, stream, place)? else { return Ok(u64::MAX..u64::MAX) };
+    let (mut start, mut end) = (0, 0);
+    for queue in queues {
+        let waits_from = match queue.counts[JobState::Waiting] {
+            0 => queue.next,
+            _ => queue.committed(rows)?.max(queue.tail.living_from),
+        };
+        (start, end) = (waits_from.max(start), queue.next.max(end));
+    }
+    Ok(start..end)
 }
 
 /// Whether a job will begin after this moment, in each declared group.
