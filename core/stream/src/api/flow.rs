@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{ByState, ChangeResult, Partition, Worked};
 use crate::limits::JOB_KEY_BYTES_MAX;
 
-/// The key of a job's record. The jobs without a key take turns as one key, which has no limits.
+/// The key of a job's record. The jobs without a key are listed as one key, which has no limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct JobKey(pub Option<Bytes>);
 

@@ -70,6 +70,29 @@ fn one_fetch_reads_the_adjacent_jobs_of_different_keys() {
 }
 
 #[test]
+fn jobs_without_a_key_keep_their_order_beside_many_keys() {
+    let mixed = String::from_iter(('a'..='l').flat_map(|letter| ['-', letter]));
+    for max in [1, 4] {
+        let replica = queue(&[Fair(true)]);
+        add(&replica, &mixed);
+        assert_eq!(String::from_iter((0..24).map(|_| finish(&replica, max))), mixed);
+    }
+}
+
+#[test]
+fn a_flood_without_keys_gets_half_of_the_starts_and_of_the_workers() {
+    let replica = queue(&[Fair(true)]);
+    add(&replica, &format!("{}abcdefghijkl", "-".repeat(1_000)));
+    assert_eq!(String::from_iter((0..6).map(|_| finish(&replica, 1))), "-a-b-c");
+    // The jobs without a key are slow, and keep their workers.
+    let (slow, quick): (Vec<_>, Vec<_>) =
+        take(&replica, 4).into_iter().partition(|job| job.record.key.is_none());
+    assert_eq!((keys(&slow), keys(&quick)), ("--".to_owned(), "de".to_owned()));
+    report(&replica, &quick, JobAction::Ack);
+    assert_eq!([(); 3].map(|()| finish(&replica, 2)), ["fg", "hi", "jk"]);
+}
+
+#[test]
 fn a_take_without_a_choice_between_keys_has_one_entry() {
     let replica = queue(&[]);
     add(&replica, "-----");

@@ -166,7 +166,8 @@ impl Model {
                 self.tenant(letter).probes += 1;
                 self.delay_probe(letter);
             }
-            served.push(letter);
+            // Jobs without a key may pass the keys.
+            served.extend((letter != '-').then_some(letter));
         }
         let most_running = served.iter().map(|letter| self.running(*letter)).max().unwrap_or(0);
         for letter in KEYS.into_iter().filter(|letter| self.startable(*letter).1 > 0) {

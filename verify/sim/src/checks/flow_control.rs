@@ -372,6 +372,7 @@ impl<'a> Scope<'a> {
     }
 
     /// A key that has only untried jobs stays ready until its oldest job starts. The tokens tell the order of the takes.
+    /// Jobs without a key may get a turn after each key, so their turns do not count against it.
     fn missed_turn(&self) -> Option<String> {
         let checker = self.checker;
         let firsts = self.jobs.iter().filter(|_| !checker.may_reshard);
@@ -399,7 +400,8 @@ impl<'a> Scope<'a> {
             let served = self
                 .starts
                 .iter()
-                .filter(|it| it.key != job.key && precedes(it.attempt) && listed_us.end <= it.times_us.start);
+                .filter(|it| it.key.is_some() && it.key != job.key)
+                .filter(|it| precedes(it.attempt) && listed_us.end <= it.times_us.start);
             let services =
                 Vec::from_iter(BTreeSet::from_iter(served.map(|it| (it.key, it.attempt.job.token))));
             let twice = services.windows(2).find(|pair| pair[0].0 == pair[1].0)?;

@@ -4,7 +4,7 @@
 //! Guarantee G-JOBS-FLOW: no take or renewal exceeds a limit of running jobs, and no key or queue starts more jobs than
 //! its bucket and its rate allow. A paused or snoozed key starts no job, and an open breaker allows one probe at a time.
 //! Under order, a job first starts after its key's earlier jobs are finished. A ready key without running jobs is served
-//! before another key is served twice.
+//! before another key is served twice, and waits for at most one turn of the jobs without a key after each key.
 
 use super::schema::{Flow, Label, Queue, Span, key, override_row};
 use super::{SharedGroup, queues, queues_of_stream};

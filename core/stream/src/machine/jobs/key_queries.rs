@@ -37,8 +37,7 @@ impl Queue {
     pub(super) fn ready_for_ms(&self, rows: &Rows<'_>, now_ms: u64) -> Read<u64> {
         let Some(key) = self.first_ready(rows)? else { return Ok(0) };
         let row = rows.get(&key_row(self.id, &key))?.expect("a ready key has a row");
-        let due_ms = row.lanes[..2].iter().filter_map(|lane| lane.first).map(|turn| turn.due_ms).min();
-        Ok(now_ms.saturating_sub(due_ms.unwrap_or(now_ms)))
+        Ok(row.ready_since().map_or(0, |(due_ms, _)| now_ms.saturating_sub(due_ms)))
     }
 
     fn describe(&self, rows: &Rows<'_>, row: KeyRow, now_ms: u64) -> Read<KeyState> {

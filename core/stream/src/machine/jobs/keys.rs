@@ -46,6 +46,11 @@ fn rank(lane: usize, turn: &Turn) -> Rank {
 }
 
 impl KeyRow {
+    /// The time and the end of the key's earliest waiting or retrying span.
+    pub(super) fn ready_since(&self) -> Option<(u64, u64)> {
+        self.lanes[..2].iter().filter_map(|lane| lane.first).map(|turn| (turn.due_ms, turn.end)).min()
+    }
+
     /// Whether the turn of a verdict is that of an untried span.
     pub(super) fn is_untried(&self, turn: Turn) -> bool {
         self.lanes[UNTRIED].first == Some(turn)
@@ -206,6 +211,9 @@ impl Queue {
             Verdict::Waits(reason, due_ms) => (reason, due_ms.map_or(Stand::Aside, Stand::Delayed)),
         };
         let (id, keys) = (self.id, self.keys_mut());
+        if row.key.0.is_none() {
+            keys.keyless_are_ready = matches!(stand, Stand::Ready(_));
+        }
         // A start changes the number of running jobs, so a key that was served goes behind all its equals.
         if stand != row.stand {
             keys.ticket += 1;
@@ -241,13 +249,35 @@ impl Queue {
     }
 
     /// Opens the [first ready key](Queue::first_ready), and raises the bound of its line.
-    pub(super) fn open_first_ready(&mut self, rows: &Rows<'_>) -> Read<Option<JobKey>> {
+    fn open_first_ready(&mut self, rows: &Rows<'_>) -> Read<Option<JobKey>> {
         let Some(key) = self.first_ready(rows)? else { return Ok(None) };
         let ticket = self.open(rows, &key)?.ticket;
         if let Some(line) = self.keys_mut().lines.values_mut().next() {
             line.first_ticket = ticket;
         }
         Ok(Some(key))
+    }
+
+    /// Opens the key whose turn it is, and returns it with its share of the `left` jobs of a take.
+    ///
+    /// Jobs without a key are no tenant, so one turn for each round of the keys would starve them beside many keys. They
+    /// therefore also pass a key whose job is younger, but get at most half of the starts and running jobs in this way.
+    pub(super) fn next_ready(&mut self, rows: &Rows<'_>, left: u64) -> Read<Option<(JobKey, u64)>> {
+        let Some(first) = self.open_first_ready(rows)? else { return Ok(None) };
+        let (running, keys) = (self.counts[JobState::Running], self.keys_mut());
+        // Job by job, the first key would get at least an equal share. At once, these jobs stay in one span.
+        let (mut share, credit) = (left / keys.ready_keys(), keys.keyless_credit);
+        if keys.keyless_are_ready && first.0.is_some() {
+            let rival = self.open(rows, &first)?.ready_since();
+            let keyless = self.open(rows, &JobKey(None))?;
+            let room = (running + 1).saturating_sub(2 * keyless.counts[JobState::Running]);
+            let most = credit.min(room).min(left);
+            if most > 0 && keyless.ready_since() < rival {
+                return Ok(Some((JobKey(None), most)));
+            }
+            share /= 2;
+        }
+        Ok(Some((first, share.max(1))))
     }
 
     /// Judges some delayed keys again whose times have come, in the order of these times.

@@ -177,6 +177,10 @@ pub struct Keys {
     pub ticket: u64,
     /// The lines of the ready keys, by their number of running jobs. No line is empty.
     pub lines: BTreeMap<u64, Line>,
+    /// Whether the jobs without a key stand in a line. It saves other queues the read of their row.
+    pub keyless_are_ready: bool,
+    /// Number of jobs that the last turn has given to a key. As many jobs without a key may pass the lines.
+    pub keyless_credit: u64,
     /// A lower bound for the times of the delayed keys.
     pub due_ms: u64,
     pub reasons: ByReason,

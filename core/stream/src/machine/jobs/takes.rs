@@ -318,15 +318,14 @@ impl Queue {
         while picked.left > 0
             && picked.postponed < POSTPONED_PER_TAKE
             && blocked < KEYS_PER_STEP
-            && let Some(key) = self.open_first_ready(entry)?
+            && let Some((key, share)) = self.next_ready(entry, picked.left)?
         {
-            // Job by job, the first key would get at least an equal share. At once, these jobs stay in one span.
-            let share = (picked.left / self.keys_mut().ready_keys()).max(1);
             let (limits, verdict) = self.judge_key(entry, &key)?;
             match verdict {
                 Verdict::Starts(turn, _) if turn.end <= picked.stale_until => return self.settle(entry),
                 Verdict::Starts(turn, most) => {
                     let span = self.cut_turn(entry, &turn, most.min(share))?;
+                    self.keys_mut().keyless_credit = if key.0.is_some() { span.count() } else { 0 };
                     self.lease_of_key(entry, contract, (&key, &limits), span, picked, taking)?;
                 }
                 Verdict::Waits(..) => blocked += 1,
