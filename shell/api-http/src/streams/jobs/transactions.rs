@@ -14,7 +14,7 @@ use quorate_api::{
 };
 use tokio::time::Instant;
 use tracing::{Instrument, Span};
-use types::{Applied, Receipt};
+use types::{Applied, ErrorCode, Receipt};
 
 use crate::{
     HttpProblem,
@@ -60,7 +60,8 @@ impl Transactions {
         let time_limit =
             Duration::from_millis(WORK_TRANSACTION_MS_MAX.min(lease_ms.div_ceil(PARTS_OF_LEASE)));
         let deadline = call.deadline().min(Instant::now() + time_limit);
-        let sender = Sender { node, bytes: self.bytes, deadline, is_open: call.is_repeated() };
+        let sender =
+            Sender { node, bytes: self.bytes, deadline, is_open: call.is_repeated(), may_follow: false };
         let (mut valid, mut results) = (Vec::new(), Vec::new());
         for (place, (transaction, traceparent)) in self.parsed.into_iter().enumerate() {
             let traced = traceparent.map(|parent| node.on_behalf_of(node.caller().in_trace(&parent)));
@@ -118,6 +119,8 @@ struct Sender<'a> {
     deadline: Instant,
     /// Whether an earlier attempt may have applied the transactions.
     is_open: bool,
+    /// Whether the merged transaction may still be on its way, and so may follow the members' own attempts.
+    may_follow: bool,
 }
 
 impl Sender<'_> {
@@ -134,6 +137,9 @@ impl Sender<'_> {
             // One member may need a held key or a stopped shard, so the others keep half of the time.
             let time_limit = self.deadline.saturating_duration_since(Instant::now()) / 2;
             let result = self.node.request_with_room(request, self.bytes * all.len(), time_limit).await;
+            self.may_follow = result.as_ref().is_err_and(|problem| {
+                problem.applied != Applied::NotApplied && problem.code != ErrorCode::IdempotencyKeyReused
+            });
             match Reply::of_members(result, &members) {
                 Ok(replies) => {
                     let pairs = all.into_iter().zip(replies);
@@ -158,7 +164,9 @@ impl Sender<'_> {
         // Only an error with a receipt was decided after the earlier attempts under the same key.
         let result = form.answer(running.instrument(span).await).map_err(|problem| {
             let is_open = self.is_open && problem.receipt().is_none();
-            problem.after_effects(is_open)
+            // A full quota leaves the key unused, and space may be free again when the merged transaction arrives.
+            let may_pass_later = self.may_follow && problem.code() == ErrorCode::QuotaExceeded;
+            problem.after_effects(is_open || may_pass_later)
         });
         (place, result)
     }
