@@ -257,6 +257,8 @@ pub trait WriteRows: ReadRows {
     }
     /// Changes the group's segments.
     fn change_segments(&mut self, group: GroupId, change: SegmentChange);
+    /// Announces the revision of the following changes. Only an entry that takes several revisions calls it.
+    fn begin_revision(&mut self, _revision: u64) {}
     /// Ends the entry with the group's new state.
     fn set_state(&mut self, group: GroupId, state: GroupState);
 }

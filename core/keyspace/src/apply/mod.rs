@@ -139,6 +139,7 @@ fn apply_command(
         reserved: Reservations::none(),
         commits: &None::<&CommitState>,
         is_decided: false,
+        is_trial: false,
         markers: &markers,
     };
     // A time mark has the revision before the command's changes.
@@ -197,7 +198,7 @@ fn run_recorded(
     let effect = carry_out(&mut recorded, commits, command, bounds, once)?;
     let replaced = recorder.finish(records.state)?;
     if !sets_records {
-        redis::drop_records(records, &replaced)?;
+        redis::drop_records(records, &replaced, revision)?;
     }
     Ok(effect)
 }

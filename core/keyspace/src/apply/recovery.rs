@@ -95,7 +95,8 @@ fn move_ahead(
                 leases::keys(rows, group, id)?.into_iter().map(with_record).collect::<Result<_, _>>()?;
             records.unlist_guests(id)?;
             records.end_lease(id)?;
-            redis::drop_records(records, &keys)?;
+            let revision = records.state.revision;
+            redis::drop_records(records, &keys, revision)?;
         }
     }
 

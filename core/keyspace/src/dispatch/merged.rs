@@ -1,8 +1,8 @@
 //! Small transactions that finish jobs, merged into one transaction (`docs/internals/commit.md`).
 //!
-//! The merged transaction has the effect that its members would have one after another, or no effect. Only a success
-//! uses their idempotency keys, and each key gets the record that its member would have stored alone. After any other
-//! result, the members can therefore be sent one by one.
+//! The merged transaction has the effect and the revisions that its members would have one after another, or no effect.
+//! Only a success uses their idempotency keys, and each key gets the record that its member would have stored alone.
+//! After any other result, the members can therefore be sent one by one.
 
 use std::{borrow::Cow, collections::BTreeMap, iter};
 
@@ -11,33 +11,19 @@ use types::Sharding;
 
 use super::command::Command;
 use crate::features::idempotency::{IdempotencyKey, Request};
-use crate::features::txn::{A_TXN, Keys, Member, PutLease, Share, Txn, TxnOp};
+use crate::features::txn::{A_TXN, Keys, Member, PutLease, Txn, TxnOp};
 
 /// Most compares and operations of a member. Its outcome then always fits an idempotency record.
 const MEMBER_ELEMENTS_MAX: usize = 16;
 
-/// The way in which members use a key.
-#[derive(Clone, Copy, Debug)]
+/// The way in which members use a key. All compares are evaluated before the first member runs, so members share a key
+/// only if all of them compare it, or all increment it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KeyUse {
     Compared,
-    /// Only increments use the key. They have this sum.
-    Incremented(i64),
+    Incremented,
     /// One member has the key for itself.
     Exclusive,
-}
-
-impl KeyUse {
-    /// The use by both members; `None` if the result of one would depend on the other. Amounts of one sign keep each
-    /// member's value between the old and the new value, so none can overflow unnoticed.
-    fn join(self, other: KeyUse) -> Option<KeyUse> {
-        match (self, other) {
-            (KeyUse::Compared, KeyUse::Compared) => Some(KeyUse::Compared),
-            (KeyUse::Incremented(sum), KeyUse::Incremented(by)) if by != 0 && sum.signum() == by.signum() => {
-                sum.checked_add(by).map(KeyUse::Incremented)
-            }
-            _ => None,
-        }
-    }
 }
 
 /// Collects the members of a merged transaction.
@@ -68,11 +54,12 @@ impl<'a> Merger<'a> {
     /// Adds a valid command of a client. Returns false if the command must run alone.
     pub fn add(&mut self, key: &'a IdempotencyKey, command: &'a Command) -> bool {
         let fits_keys = self.admitted.iter().all(|(other, _)| *other != key && other.owner() == key.owner());
-        let Some(mut uses) = uses_of(command).filter(|_| fits_keys) else { return false };
-        for (key, own) in &mut uses {
-            let Some(earlier) = self.uses.get(*key) else { continue };
-            let Some(joined) = earlier.join(*own) else { return false };
-            *own = joined;
+        let Some(uses) = uses_of(command).filter(|_| fits_keys) else { return false };
+        let conflicts = uses.iter().any(|(key, own)| {
+            self.uses.get(*key).is_some_and(|earlier| earlier != own || *own == KeyUse::Exclusive)
+        });
+        if conflicts {
+            return false;
         }
         self.uses.extend(uses);
         self.admitted.push((key, command));
@@ -81,38 +68,25 @@ impl<'a> Merger<'a> {
 
     /// The merged transaction; `None` for fewer than two members.
     pub fn finish(self) -> Option<Merged> {
-        let Merger { sharding, admitted, mut uses } = self;
+        let Merger { sharding, admitted, .. } = self;
         let [(first, _), _, ..] = admitted[..] else { return None };
         let (mut whole, mut acks, mut members) = (Txn::default(), Vec::new(), Vec::new());
-        let mut places = BTreeMap::new();
-        for (key, command) in admitted {
+        let mut results = 0;
+        for (later, (key, command)) in (0..admitted.len() as u64).rev().zip(admitted) {
             let Command::StreamTxn { txn, streams } = command else { unreachable!("`add` has checked it") };
-            let mut shares = Vec::new();
-            for op in &txn.then {
-                let mut share = Share { place: whole.then.len(), later: 0 };
-                if let TxnOp::Increment { key, by } = op
-                    && let Some(KeyUse::Incremented(left)) = uses.get_mut(key.as_slice())
-                {
-                    // The key's first increment adds the whole sum.
-                    share.place = *places.entry(key).or_insert_with(|| {
-                        whole.then.push(TxnOp::Increment { key: key.clone(), by: *left });
-                        whole.then.len() - 1
-                    });
-                    *left -= *by;
-                    share.later = *left;
-                } else {
-                    whole.then.push(op.clone());
-                }
-                shares.push(share);
-            }
+            whole.then.extend_from_slice(&txn.then);
+            whole.then.extend((later > 0).then(TxnOp::boundary));
             whole.compares.extend_from_slice(&txn.compares);
             acks.extend_from_slice(&streams.then);
             members.push(Member {
                 name: key.as_bytes().to_vec(),
                 fingerprint: command.fingerprint(),
                 is_in_one_shard: is_in_one_shard(txn, sharding),
-                shares,
+                first: results,
+                ops: txn.then.len(),
+                later,
             });
+            results += txn.then.len();
         }
         whole.set_members(members.clone());
         Some(Merged {
@@ -129,7 +103,7 @@ fn uses_of(command: &Command) -> Option<BTreeMap<&[u8], KeyUse>> {
     let Command::StreamTxn { txn, streams } = command else { return None };
     let only_acks =
         !streams.then.is_empty() && streams.then.iter().all(|step| matches!(step, TxnStep::Ack { .. }));
-    // Across shards, only a write tells a member the revision of its shard.
+    // Only a certain write tells a member its revision.
     let writes = txn.then.iter().any(|op| matches!(op, TxnOp::Put { .. } | TxnOp::Increment { .. }));
     let has_one_branch =
         txn.otherwise.is_empty() && streams.otherwise.is_empty() && streams.compares.is_empty();
@@ -146,8 +120,8 @@ fn uses_of(command: &Command) -> Option<BTreeMap<&[u8], KeyUse>> {
         match op {
             // A lease may need a guest, which only a transaction of its own requests.
             TxnOp::Put { lease: PutLease::Given(Some(_)), .. } => return None,
-            TxnOp::Increment { key, by } if !uses.contains_key(key.as_slice()) => {
-                uses.insert(key.as_slice(), KeyUse::Incremented(*by))
+            TxnOp::Increment { key, .. } if !uses.contains_key(key.as_slice()) => {
+                uses.insert(key.as_slice(), KeyUse::Incremented)
             }
             TxnOp::Increment { key, .. }
             | TxnOp::Put { key, prev: false, .. }

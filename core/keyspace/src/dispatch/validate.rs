@@ -5,7 +5,7 @@ use values::Operation;
 
 use super::{command::Command, query::Query};
 use crate::composite::provisional::command::ProvisionalCommand;
-use crate::features::{lease::LeaseCommand, restore::Restore};
+use crate::features::{lease::LeaseCommand, restore::Restore, txn::Txn};
 use crate::keys::{history::validate_compaction, read, write};
 use crate::rows::validation::{invalid, validate_key};
 
@@ -55,7 +55,10 @@ impl Command {
                 Feature::ReviewedChanges
             }
             Command::Program(entry) if !entry.replaced.is_empty() => Feature::CarriedRows,
-            Command::StreamTxn { .. } | Command::Step { .. } if self.members().is_some() => {
+            Command::StreamTxn { .. } | Command::Step { .. }
+                if self.members().is_some()
+                    || self.inners().filter_map(Command::txn).any(Txn::has_boundaries) =>
+            {
                 Feature::MergedResults
             }
             Command::Step { step, .. } if step.is_of_convoy() => Feature::Convoys,

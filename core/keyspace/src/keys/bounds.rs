@@ -50,6 +50,8 @@ pub(crate) struct Bounds<'a> {
     pub commits: &'a dyn CommitFacts,
     /// Whether the command is a part of a transaction that has taken effect, so that no limit applies.
     pub is_decided: bool,
+    /// Whether the caller drops the command's changes, so that a refusal need not precede them.
+    pub is_trial: bool,
     /// Collects the ends of Kafka transactions that other shards must learn.
     pub markers: &'a RefCell<Vec<stream::Markers>>,
 }

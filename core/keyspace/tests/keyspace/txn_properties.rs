@@ -200,7 +200,9 @@ impl Model {
             Target::Digest(_) | Target::UnusedIdempotencyKey => {
                 unreachable!("across/functions.rs has these compares")
             }
-            Target::Members(_) => unreachable!("only merged transactions have this mark"),
+            Target::Members(_) | Target::Boundary => {
+                unreachable!("only merged transactions have these marks")
+            }
             Target::Number(_) => unreachable!("transactions_numbers.txt has these compares"),
         };
         let found: Vec<&Row> = within(&self.rows, &compare.keys).map(|(_, row)| row).collect();

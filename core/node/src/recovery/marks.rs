@@ -27,7 +27,8 @@ pub struct LogMark {
     /// The partitions of Kafka's open transactions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub open: Vec<OpenRecords>,
-    /// The prepared parts, each with the `key_hash` of a key that its first and its second branch change.
+    /// The prepared parts, each with the `key_hash` of a key that its first and its second branch change. A part
+    /// that takes several revisions is listed once for each.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<(AttemptId, [Option<u64>; 2])>,
     /// The parts that follow other parts of their convoy, with the seats of these. From cluster version 13 on.

@@ -454,7 +454,7 @@ fn merged_transactions_keep_their_own_outcomes_in_any_grouping() {
         let shop = Shop::with_jobs(three(), queue(Cleanup::Delete));
         let all = finishing(&shop, shards);
         let replies = shop.together(&all[..3]).unwrap();
-        assert_eq!(Vec::from_iter(replies.iter().filter_map(counted)), [(1, 0), (3, 0), (6, 1)]);
+        assert_eq!(Vec::from_iter(replies.iter().filter_map(counted)), [(1, 1), (3, 2), (6, 3)]);
 
         assert_eq!(shop.together(&all[2..]), Err(Applied::Unknown), "one member has a record");
         for ((keyed, first), shard) in all.iter().zip(&replies).zip(shards) {
@@ -462,7 +462,7 @@ fn merged_transactions_keep_their_own_outcomes_in_any_grouping() {
             assert_eq!((&again.body, again.receipt.deduplicated), (&first.body, true));
             assert_eq!(matches!(first.body, ReplyBody::Outcome(Outcome::Across { .. })), shard != shards[3]);
         }
-        assert_eq!(counted(&shop.alone(&all[3])), Some((10, 2)));
+        assert_eq!(counted(&shop.alone(&all[3])), Some((10, 4)));
     }
 }
 
@@ -504,8 +504,7 @@ fn transactions_that_depend_on_each_other_are_not_merged() {
     for (key, second, is_merged) in [
         (&other, command(Some("open"), add(2)), true),
         (&one, command(None, add(2)), false),
-        (&other, command(None, add(-1)), false),
-        (&other, command(None, add(i64::MAX)), false),
+        (&other, command(None, add(-1)), true),
         (&other, command(Some("total"), add(1)), false),
         (&other, command(None, TxnOp::put("total", "0")), false),
         (&other, command(None, TxnOp::put("open", "1")), false),

@@ -82,8 +82,6 @@ fn response(op: &TxnOp, result: TxnResult, mod_revision: u64) -> Option<TxnRespo
             TxnResponse::Put { create_revision, version, mod_revision }
         }
         (TxnOp::Increment { .. }, TxnResult::Increment { value, create_revision, version }) => {
-            // Version 0: a later increment of a merged transaction has replaced the value within the same revision.
-            let mod_revision = if version == 0 { 0 } else { mod_revision };
             TxnResponse::Increment { value, create_revision, version, mod_revision }
         }
         (TxnOp::Get { .. }, TxnResult::Get { row }) => TxnResponse::Get {

@@ -305,10 +305,9 @@ pub enum TxnResponse {
         value: i64,
         /// Revision at which the key was created.
         create_revision: u64,
-        /// Number of changes to the key. The key's creation counts as the first change. It is 0 if `mod_revision` is 0.
+        /// Number of changes to the key. The key's creation counts as the first change.
         version: u64,
-        /// Revision of the change in the key's shard. It is 0 if another transaction of the same worker's request has
-        /// incremented the key again within that revision.
+        /// Revision of the change in the key's shard.
         mod_revision: u64,
     },
     /// Result of a get.

@@ -120,7 +120,7 @@ async fn each_transaction_of_a_request_has_its_own_outcome_once() {
 }
 
 #[tokio::test]
-async fn only_the_last_increment_of_a_request_names_the_counters_revision() {
+async fn each_increment_of_a_request_has_its_own_version_and_revision() {
     for shards in [1, 3] {
         let (_directory, node) = node().await;
         fill(&node, shards, 4).await;
@@ -136,10 +136,11 @@ async fn only_the_last_increment_of_a_request_names_the_counters_revision() {
             let responses = &response["transactions"][at]["answer"]["responses"];
             assert_eq!(&send_alone(&node, transaction).await["responses"], responses);
             let increment = &responses[0]["increment"];
-            for field in ["version", "mod_revision"] {
-                assert_eq!(increment[field] == stored[field], increment["value"] == 4, "{response}");
-            }
-            values.insert(increment["value"].as_i64().unwrap());
+            let [value, version, revision] =
+                ["value", "version", "mod_revision"].map(|field| increment[field].as_u64().unwrap());
+            assert_eq!(version, value, "{response}");
+            assert_eq!(stored["mod_revision"], revision + (4 - value), "{response}");
+            values.insert(value);
         }
         assert_eq!(values, BTreeSet::from([1, 2, 3, 4]));
         node.stop().await;

@@ -123,7 +123,7 @@ impl RevisionHistory {
             compactions.extend(line.follow_compaction(&command));
             if let Some(applied) = &mut self.applied {
                 let (revision, is_early) = (line.revision(), terms.early.is_some());
-                let changes = if revision > before { line.changes_at(revision).to_vec() } else { Vec::new() };
+                let changes = line.changes.range(before + 1..).flat_map(|(_, own)| own).cloned().collect();
                 applied.push(AppliedCommand { group, index, command, is_early, effect, revision, changes });
             }
         }
@@ -148,8 +148,8 @@ impl RevisionHistory {
         })?;
         line.commits = CommitState::load(&line.rows, group)?;
         let keys = Vec::from_iter(line.client_keys().filter(|_| !line.is_receiving(group)));
-        let changes = keys.into_iter().map(|key| line.change_of(group, key)).collect();
-        line.changes.insert(state.revision, changes);
+        let rows = line.rows.of(keys);
+        line.record(group, state.revision, rows);
         self.groups.insert(group, line);
         Ok(())
     }
@@ -194,8 +194,10 @@ impl Line {
             (changed, self.opened_index) = (self.client_keys().collect(), position.index);
         }
         if revision > before {
-            let changes = changed.into_iter().map(|key| self.change_of(group, key)).collect();
-            self.changes.insert(revision, changes);
+            let last = (revision, self.rows.of(changed));
+            for (revision, rows) in std::mem::take(&mut self.rows.ended).into_iter().chain([last]) {
+                self.record(group, revision, rows);
+            }
         }
         effect
     }
@@ -245,12 +247,18 @@ impl Line {
         }
     }
 
-    /// Returns the change of a key by the entry that was just applied.
-    fn change_of(&mut self, group: GroupId, key: Vec<u8>) -> Change {
-        let whole = |row: &Row| {
-            keyspace::with_whole_value(&self.rows, group, &key, row.clone()).expect("a head fits its journal")
+    /// Adds the rows that a revision has left.
+    fn record(&mut self, group: GroupId, revision: u64, rows: Written) {
+        let changes = Vec::from_iter(rows.into_iter().map(|(key, row)| self.change_of(group, key, row)));
+        self.changes.entry(revision).or_default().extend(changes);
+    }
+
+    /// Returns the change of a key that the last entry has given this row.
+    fn change_of(&mut self, group: GroupId, key: Vec<u8>, row: Option<Row>) -> Change {
+        let whole = |row: Row| {
+            keyspace::with_whole_value(&self.rows, group, &key, row).expect("a head fits its journal")
         };
-        let after = self.rows.rows.get(&key).map(whole);
+        let after = row.map(whole);
         let before = match &after {
             Some(row) => self.newest.insert(key.clone(), row.clone()),
             None => self.newest.remove(&key),
@@ -334,15 +342,24 @@ impl Line {
     }
 }
 
+/// Changed keys with their stored rows.
+type Written = Vec<(Vec<u8>, Option<Row>)>;
+
 /// Rows in memory, with the changes of clients' keys by the present entry.
 #[derive(Debug, Default)]
 struct Rows {
     rows: BTreeMap<Vec<u8>, Row>,
     state: GroupState,
     changed: BTreeSet<Vec<u8>>,
+    /// The entry's earlier revisions, if it takes several.
+    ended: Vec<(u64, Written)>,
 }
 
 impl Rows {
+    fn of(&self, keys: impl IntoIterator<Item = Vec<u8>>) -> Written {
+        keys.into_iter().map(|key| (key.clone(), self.rows.get(&key).cloned())).collect()
+    }
+
     fn note(&mut self, key: &[u8]) {
         if !is_reserved_key(key) {
             self.changed.insert(key.to_vec());
@@ -396,6 +413,12 @@ impl WriteRows for Rows {
 
     /// The rows have the checksums of all batches.
     fn change_segments(&mut self, _: GroupId, _: storage::segments::SegmentChange) {}
+
+    fn begin_revision(&mut self, revision: u64) {
+        let changed = std::mem::take(&mut self.changed);
+        let rows = self.of(changed);
+        self.ended.push((revision - 1, rows));
+    }
 
     fn set_state(&mut self, _: GroupId, state: GroupState) {
         self.state = state;

@@ -176,11 +176,12 @@ impl Guesses {
         let markers = RefCell::default();
         let rows = &mut self.overlay.over(rows);
         // The recorder finds the deadlines and pages that the changed keys lose.
-        let mut recorder = Recorder::new(rows, group, self.state.revision + 1);
+        let revision = self.state.revision + 1;
+        let mut recorder = Recorder::new(rows, group, revision);
         let mut recorded = Records { rows: &mut recorder, group, state: &mut self.state };
         run(&mut recorded, command, Bounds { markers: &markers, ..bounds })?;
         let replaced = recorder.finish(&mut self.state)?;
-        redis::drop_records(&mut Records { rows, group, state: &mut self.state }, &replaced)
+        redis::drop_records(&mut Records { rows, group, state: &mut self.state }, &replaced, revision)
     }
 }
 
@@ -239,7 +240,7 @@ fn needs_real_revisions(txn: &Txn, revision: u64) -> bool {
         // A deadline is shown as a lease, whose number depends on a revision.
         Target::Digest(_) | Target::Lease(_) => true,
         Target::Version(_) | Target::Value(_) | Target::Number(_) => false,
-        Target::UnusedIdempotencyKey | Target::Members(_) => false,
+        Target::UnusedIdempotencyKey | Target::Members(_) | Target::Boundary => false,
     });
     compares
         || txn.ops().any(|op| match op {

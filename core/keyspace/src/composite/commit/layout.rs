@@ -42,6 +42,8 @@ pub(super) enum Source {
     All {
         limit: u32,
     },
+    /// The boundary between two members, which has no result. Written from cluster version 13 on.
+    Boundary,
 }
 
 impl Source {
@@ -126,7 +128,8 @@ impl Draft {
             Layout::Txn(layout) => {
                 for (shard, outcome) in &mut tried {
                     if let Some(assigned) = assigned.get(shard) {
-                        assign(outcome, assigned);
+                        let taken = layout.revisions_taken(succeeded, *shard, outcome);
+                        assign(outcome, assigned, taken);
                     }
                 }
                 tried.insert(home, own);
@@ -137,31 +140,51 @@ impl Draft {
 }
 
 impl TxnLayout {
+    /// The number of revisions that a part with this outcome takes: one for each member that writes in the shard.
+    fn revisions_taken(&self, succeeded: bool, shard: u32, outcome: &Outcome) -> u64 {
+        let Some(TxnOutcome::Done { results, .. }) = outcome.txn() else { return 0 };
+        let (mut results, mut taken) = (results.iter(), 0);
+        for member in self.ops.get(succeeded).split(|source| *source == Source::Boundary) {
+            let own = member.iter().filter(|source| !matches!(source, Source::One(other) if *other != shard));
+            let written = own.zip(&mut results).filter(|(_, result)| has_written(result)).count();
+            taken += u64::from(written > 0);
+        }
+        taken
+    }
+
     /// Merges the outcomes of some or all parts.
     pub(super) fn merge(&self, succeeded: bool, outcomes: BTreeMap<u32, Outcome>) -> Outcome {
         let mut revisions = BTreeMap::new();
         let mut lists = BTreeMap::new();
         let mut records = BTreeMap::new();
         for (shard, outcome) in outcomes {
+            let left = self.revisions_taken(succeeded, shard, &outcome);
             let (txn, appended) = match outcome {
                 Outcome::Txn(txn) => (txn, Vec::new()),
                 Outcome::StreamTxn { txn, appended } => (txn, appended),
                 _ => continue,
             };
             if let TxnOutcome::Done { revision, results, .. } = txn {
-                revisions.insert(shard, revision);
+                revisions.insert(shard, PartRevisions { last: revision, left, member: None });
                 lists.insert(shard, results.into_iter());
                 records.insert(shard, appended.into_iter());
             }
         }
         let mut results = Vec::new();
         let mut mod_revisions = Vec::new();
+        let mut member = 0;
         for &source in self.ops.get(succeeded) {
+            if source == Source::Boundary {
+                member += 1;
+                continue;
+            }
             let Some(mut result) = source.take(&mut lists).map(|(_, result)| result).reduce(join) else {
                 continue;
             };
             mod_revisions.push(match source {
-                Source::One(shard) if has_written(&result) => revisions[&shard],
+                Source::One(shard) if has_written(&result) => {
+                    revisions.get_mut(&shard).map_or(0, |part| part.of(member))
+                }
                 _ => 0,
             });
             if let Source::All { limit } = source {
@@ -171,13 +194,32 @@ impl TxnLayout {
         }
         let shards = self.appends.iter().flat_map(|appends| appends.get(succeeded));
         let appended = shards.filter_map(|shard| records.get_mut(shard)?.next()).collect();
-        let revision = self.key_shard.and_then(|shard| revisions.get(&shard).copied()).unwrap_or(NO_REVISION);
+        let revision =
+            self.key_shard.and_then(|shard| revisions.get(&shard)).map_or(NO_REVISION, |part| part.last);
         let txn = TxnOutcome::Done { revision, succeeded, results };
         match (self.key_shard, &self.appends) {
             (None, _) => Outcome::Across { txn, appended, mod_revisions },
             (Some(_), Some(_)) => Outcome::StreamTxn { txn, appended },
             (Some(_), None) => Outcome::Txn(txn),
         }
+    }
+}
+
+/// The successive revisions of a part, which the members that write in its shard take in their order.
+struct PartRevisions {
+    last: u64,
+    /// The number of revisions after that of `member`.
+    left: u64,
+    member: Option<usize>,
+}
+
+impl PartRevisions {
+    /// The revision of a member that writes. An ordinary transaction is its own only member.
+    fn of(&mut self, member: usize) -> u64 {
+        if self.member.replace(member) != Some(member) {
+            self.left = self.left.saturating_sub(1);
+        }
+        self.last.saturating_sub(self.left)
     }
 }
 
@@ -222,22 +264,20 @@ fn has_written(result: &TxnResult) -> bool {
     }
 }
 
-/// Replaces the provisional numbers in the outcome of a part.
-fn assign(outcome: &mut Outcome, assigned: &Assigned) {
+/// Replaces the provisional numbers in the outcome of a part that takes this number of revisions.
+fn assign(outcome: &mut Outcome, assigned: &Assigned, taken: u64) {
     if let Outcome::StreamTxn { appended, .. } = outcome {
         appended.clone_from(&assigned.appended);
     }
     if let Outcome::Txn(txn) | Outcome::StreamTxn { txn, .. } = outcome
         && let TxnOutcome::Done { revision, results, .. } = txn
     {
-        // With a write, the provisional revision is above that of every row which the part has found.
-        if results.iter().any(has_written) {
-            visit_revisions(results, &mut |shown| {
-                if *shown == *revision {
-                    *shown = assigned.revision;
-                }
-            });
-        }
+        // The provisional revisions of writes are above that of every row which the part has found.
+        visit_revisions(results, &mut |shown| {
+            if let Some(later) = revision.checked_sub(*shown).filter(|later| *later < taken) {
+                *shown = assigned.revision.saturating_sub(later);
+            }
+        });
         *revision = assigned.revision;
     }
 }

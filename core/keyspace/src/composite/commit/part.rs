@@ -32,14 +32,18 @@ impl Part {
         self.command.as_ref().and_then(Command::txn).map_or(&[], |txn| &txn.compares)
     }
 
-    /// A key that gets a revision whenever this branch is applied.
-    pub(super) fn changed_key(&self, keys_hold: bool) -> Option<Vec<u8>> {
-        let txn = self.command.as_ref()?.txn()?;
-        let ops = if keys_hold { &txn.then } else { &txn.otherwise };
-        ops.iter().find_map(|op| match op {
-            TxnOp::Put { key, .. } | TxnOp::Increment { key, .. } => Some(key.clone()),
-            _ => None,
-        })
+    /// For each member, or for an ordinary transaction: a key that gets a revision whenever the first branch is
+    /// applied, and such a key for the second branch.
+    pub(super) fn changed_keys(&self) -> Vec<[Option<Vec<u8>>; 2]> {
+        let Some(txn) = self.command.as_ref().and_then(Command::txn) else { return vec![[None, None]] };
+        let changed = |ops: &[TxnOp]| {
+            ops.iter().find_map(|op| match op {
+                TxnOp::Put { key, .. } | TxnOp::Increment { key, .. } => Some(key.clone()),
+                _ => None,
+            })
+        };
+        let mut otherwise = changed(&txn.otherwise);
+        txn.then.split(TxnOp::is_boundary).map(|ops| [changed(ops), otherwise.take()]).collect()
     }
 
     /// The command for a known result of the compares of keys in all shards. Only the home compares offsets, which can

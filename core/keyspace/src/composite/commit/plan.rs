@@ -287,6 +287,13 @@ fn split(txn: &Txn, home: u32, sharding: Sharding) -> Result<(BTreeMap<u32, Txn>
     }
     for (succeeded, ops) in [(true, &txn.then), (false, &txn.otherwise)] {
         for op in ops {
+            if succeeded && op.is_boundary() {
+                let used =
+                    txns.values_mut().filter(|own| own.then.last().is_some_and(|last| !last.is_boundary()));
+                used.for_each(|own| own.then.push(op.clone()));
+                layout.ops.then.push(Source::Boundary);
+                continue;
+            }
             let source = Source::of_op(op, sharding)?.unwrap_or(Source::One(home));
             for shard in source.shards(sharding) {
                 let own = txns.entry(shard).or_default();

@@ -252,13 +252,12 @@ impl CommitState {
     }
 
     /// Each open part's attempt, with a key that its Finish is certain to change in each branch, the first branch
-    /// first.
+    /// first. A part of a merged transaction has an item for each of its revisions.
     pub fn changed_keys(&self) -> impl Iterator<Item = (AttemptId, [Option<Vec<u8>>; 2])> {
-        self.parts.values().filter_map(|(record, _)| match &record.stage {
-            Stage::Open(open) => {
-                Some((record.attempt, [true, false].map(|holds| open.part.changed_key(holds))))
-            }
-            Stage::Finished(_) => None,
+        self.parts.values().flat_map(|(record, _)| {
+            let all =
+                if let Stage::Open(open) = &record.stage { open.part.changed_keys() } else { Vec::new() };
+            all.into_iter().map(move |keys| (record.attempt, keys))
         })
     }
 

@@ -117,6 +117,6 @@ pub(super) fn try_command(
     // A trial must not announce the end of a Kafka transaction.
     let markers = RefCell::default();
     let mut records = Records { rows: &mut overlay.over(rows), group, state: &mut after };
-    let outcome = run(&mut records, command, Bounds { markers: &markers, ..bounds })?;
+    let outcome = run(&mut records, command, Bounds { markers: &markers, is_trial: true, ..bounds })?;
     Ok((outcome, after))
 }

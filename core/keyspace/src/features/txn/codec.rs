@@ -79,6 +79,7 @@ impl From<&Compare> for CompareBody {
             Target::Number(number) => (TargetKind::Number, number.cast_unsigned(), Vec::new()),
             Target::Digest(digest) => (TargetKind::Digest, 0, digest.0.to_vec()),
             Target::UnusedIdempotencyKey => (TargetKind::UnusedIdempotencyKey, 0, Vec::new()),
+            Target::Boundary => (TargetKind::Boundary, 0, Vec::new()),
             Target::Members(members) => (TargetKind::Members, 0, stream::encode(members, Vec::new())),
         };
         let relation = match compare.relation {
@@ -103,6 +104,7 @@ fn compare(body: CompareBody) -> Option<Compare> {
         TargetKind::Number => Target::Number(body.number.cast_signed()),
         TargetKind::Digest => Target::Digest(RangeDigest(body.value.try_into().ok()?)),
         TargetKind::UnusedIdempotencyKey => Target::UnusedIdempotencyKey,
+        TargetKind::Boundary => Target::Boundary,
         TargetKind::Members => {
             let members: Vec<Member> = stream::decode(&body.value).ok()?;
             members.iter().all(Member::is_valid).then_some(Target::Members(members))?

@@ -26,6 +26,7 @@ pub enum TargetKind {
     Digest = 6,
     UnusedIdempotencyKey = 7,
     Members = 8,
+    Boundary = 9,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]

@@ -28,8 +28,8 @@ pub use read_set::ReadSet;
 
 pub(crate) use codec::{decode_txn, encode_txn};
 pub(crate) use footprint::add_footprint;
-pub(crate) use member::Share;
-pub(crate) use run::{apply, compare_each, read};
+pub(crate) use member::apply;
+pub(crate) use run::{compare_each, read};
 pub(crate) use shards::A_TXN;
 pub(crate) use size::{UNCACHED_WEIGHT, count_changes, may_supersede_much};
 pub(crate) use staged::ROW_BYTES;
@@ -67,12 +67,15 @@ pub enum Target {
     /// The mark of a [merged](crate::Merger) transaction. It always holds too: the transaction does not run if the
     /// idempotency key of a member is used up.
     Members(Vec<Member>),
+    /// The mark of an empty nested transaction that stands between the operations of two members. The operations after
+    /// it take the next revision. It has no result.
+    Boundary,
 }
 
 impl Target {
     /// Whether the compare only marks its transaction, and concerns no keys.
     pub(crate) fn is_mark(&self) -> bool {
-        matches!(self, Target::UnusedIdempotencyKey | Target::Members(_))
+        matches!(self, Target::UnusedIdempotencyKey | Target::Members(_) | Target::Boundary)
     }
 }
 
@@ -180,6 +183,17 @@ impl TxnOp {
         TxnOp::Put { key: key.into(), value, lease: PutLease::Given(None), prev: false }
     }
 
+    /// See [`Target::Boundary`].
+    pub(crate) fn boundary() -> TxnOp {
+        let mut marked = Txn::default();
+        marked.mark(Target::Boundary);
+        TxnOp::Txn(marked)
+    }
+
+    pub(crate) fn is_boundary(&self) -> bool {
+        matches!(self, TxnOp::Txn(txn) if matches!(txn.compares[..], [Compare { target: Target::Boundary, .. }]))
+    }
+
     /// Removes keys.
     pub fn delete(keys: Keys) -> TxnOp {
         TxnOp::Delete { keys, prev: false }
@@ -224,6 +238,11 @@ impl Txn {
         } else {
             None
         }
+    }
+
+    /// Whether the first branch has the operations of several members.
+    pub(crate) fn has_boundaries(&self) -> bool {
+        self.then.iter().any(TxnOp::is_boundary)
     }
 
     fn mark(&mut self, target: Target) {

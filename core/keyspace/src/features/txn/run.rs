@@ -16,7 +16,7 @@ use crate::rows::{clock, digest::RangeDigest, item::Item, quota, range::KeyRange
 
 /// Applies a transaction of the log. `state` gets a new revision if anything changed. A transaction that would
 /// exceed `bounds` has no effect.
-pub(crate) fn apply(records: &mut Records<'_>, txn: &Txn, bounds: Bounds<'_>) -> Result<Outcome, StoreError> {
+pub(super) fn apply(records: &mut Records<'_>, txn: &Txn, bounds: Bounds<'_>) -> Result<Outcome, StoreError> {
     let revision = records.state.revision + 1;
     let mut staged =
         StagedRows::new(records.rows, records.group, bounds.sees_paged_values).with_limits(bounds.limits);
@@ -269,7 +269,7 @@ fn meta_holds(compare: &Compare, meta: Option<RowMeta>) -> bool {
         Target::ModRevision(revision) => (meta.map_or(0, |meta| meta.mod_revision), revision),
         Target::Lease(lease) => (meta.and_then(|meta| meta.lease).map_or(0, |lease| lease.0), lease),
         Target::Value(_) | Target::Digest(_) => return false,
-        Target::UnusedIdempotencyKey | Target::Members(_) => return true,
+        Target::UnusedIdempotencyKey | Target::Members(_) | Target::Boundary => return true,
         Target::Number(given) => return relates(compare.relation, &0, &given),
     };
     relates(compare.relation, &found, &given)

@@ -48,7 +48,10 @@ impl Txn {
     }
 
     fn check_keys(&self) -> Result<(), Problem> {
-        WriteSet::of(&self.then, "then").and(WriteSet::of(&self.otherwise, "else"))?;
+        for ops in self.then.split(TxnOp::is_boundary) {
+            WriteSet::of(ops, "then")?;
+        }
+        WriteSet::of(&self.otherwise, "else")?;
         Ok(())
     }
 }

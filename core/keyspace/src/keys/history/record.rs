@@ -13,19 +13,22 @@ use types::{GroupId, limits::is_reserved_key};
 use super::traces::RecordTrace;
 use crate::rows::redis::{self, KeyRecord};
 
-/// Rows that record the history of clients' keys. All changes of one entry have the same revision.
+/// Rows that record the history of clients' keys. The changes of an entry have one revision, unless it
+/// [begins](WriteRows::begin_revision) further ones.
 pub(crate) struct Recorder<'a> {
     rows: &'a mut dyn WriteRows,
     group: GroupId,
     revision: u64,
     changes: BTreeMap<Vec<u8>, Change>,
-    /// Sum of the hashes of the written versions, for the state hash.
+    /// The changed keys that had pages or a deadline, with these records.
+    replaced: Vec<(Vec<u8>, KeyRecord)>,
+    /// Sum of the hashes of the written versions and events, for the state hash.
     hash: u128,
     /// The first failure to read a replaced row, since a put cannot return it.
     failed: Option<StoreError>,
 }
 
-/// Change of one key by the whole entry.
+/// Change of one key in one revision.
 #[derive(Clone, Copy)]
 struct Change {
     /// Modification revision of the previous version; 0 if there was none.
@@ -38,7 +41,15 @@ struct Change {
 
 impl<'a> Recorder<'a> {
     pub(crate) fn new(rows: &'a mut dyn WriteRows, group: GroupId, revision: u64) -> Recorder<'a> {
-        Recorder { rows, group, revision, changes: BTreeMap::new(), hash: 0, failed: None }
+        Recorder {
+            rows,
+            group,
+            revision,
+            changes: BTreeMap::new(),
+            replaced: Vec::new(),
+            hash: 0,
+            failed: None,
+        }
     }
 
     /// Writes the events, and adds all records to the state hash. It must be called once, after the last change.
@@ -49,34 +60,39 @@ impl<'a> Recorder<'a> {
     ///
     /// # Panics
     ///
-    /// If the entry took more than one revision, or changed keys without taking one.
-    pub(crate) fn finish(self, state: &mut GroupState) -> Result<Vec<(Vec<u8>, KeyRecord)>, StoreError> {
-        let Recorder { rows, group, revision, changes, hash, failed } = self;
-        if let Some(error) = failed {
+    /// If the entry took a revision that it has not begun, or changed keys without taking one.
+    pub(crate) fn finish(mut self, state: &mut GroupState) -> Result<Vec<(Vec<u8>, KeyRecord)>, StoreError> {
+        if let Some(error) = self.failed {
             return Err(error);
         }
-        assert!(state.revision <= revision, "group {group}: an entry has one revision");
+        let (group, revision) = (self.group, self.revision);
+        assert!(state.revision <= revision, "group {group}: an entry begins each of its revisions");
         assert!(
-            changes.is_empty() || state.revision == revision,
+            self.changes.is_empty() || state.revision == revision,
             "group {group}: a change has a new revision"
         );
-        state.state_hash = state.state_hash.wrapping_add(hash);
-        // A key that neither existed before the entry nor exists after it has no event.
-        let seen = changes.into_iter().filter(|(_, change)| change.before != 0 || change.after.is_some());
-        let mut records = Vec::new();
+        self.write_events();
+        state.state_hash = state.state_hash.wrapping_add(self.hash);
+        Ok(self.replaced)
+    }
+
+    /// Ends the current revision.
+    fn write_events(&mut self) {
+        // A key that neither existed before the revision nor exists after it has no event.
+        let changes = std::mem::take(&mut self.changes).into_iter();
+        let seen = changes.filter(|(_, change)| change.before != 0 || change.after.is_some());
         for (number, (key, Change { before, record, after })) in (0..).zip(seen) {
             let (create_revision, version) = after.unwrap_or((0, 0));
             let value = [&before.to_le_bytes()[..], &key].concat();
             let lease = RecordTrace::of(record).to_field();
-            let row = Row { create_revision, mod_revision: revision, version, lease, value };
+            let row = Row { create_revision, mod_revision: self.revision, version, lease, value };
             if record != KeyRecord::default() {
-                records.push((key, record));
+                self.replaced.push((key, record));
             }
-            let key = event_key(revision, number);
-            state.state_hash = state.state_hash.wrapping_add(row_hash(&key, &RowMeta::of(&row)));
-            rows.put(group, &key, row);
+            let key = event_key(self.revision, number);
+            self.hash = self.hash.wrapping_add(row_hash(&key, &RowMeta::of(&row)));
+            self.rows.put(self.group, &key, row);
         }
-        Ok(records)
     }
 
     /// Records the coming change of a client's key. Before its first change, the current version is copied to the
@@ -157,7 +173,7 @@ impl WriteRows for Recorder<'_> {
     fn put(&mut self, group: GroupId, key: &[u8], row: Row) {
         assert_eq!(group, self.group, "an entry changes one group");
         if !is_reserved_key(key) {
-            assert_eq!(row.mod_revision, self.revision, "group {group}: a change has the entry's revision");
+            assert_eq!(row.mod_revision, self.revision, "group {group}: a change has the current revision");
             self.record_change(key, Some((row.create_revision, row.version)));
         }
         self.rows.put(group, key, row);
@@ -177,6 +193,15 @@ impl WriteRows for Recorder<'_> {
 
     fn change_segments(&mut self, group: GroupId, change: SegmentChange) {
         self.rows.change_segments(group, change);
+    }
+
+    fn begin_revision(&mut self, revision: u64) {
+        if revision != self.revision {
+            assert_eq!(revision, self.revision + 1, "group {}: revisions follow each other", self.group);
+            self.write_events();
+            self.revision = revision;
+            self.rows.begin_revision(revision);
+        }
     }
 
     fn set_state(&mut self, group: GroupId, state: GroupState) {

@@ -159,9 +159,11 @@ pub(crate) fn set_deadline(
 }
 
 /// Drops the records that changed keys had before the entry, except for those that [`keep_record`] has handled.
+/// `revision` is the entry's first revision.
 pub(crate) fn drop_records(
     records: &mut Records<'_>,
     keys: &[(Vec<u8>, KeyRecord)],
+    revision: u64,
 ) -> Result<(), StoreError> {
     if keys.is_empty() {
         return Ok(());
@@ -169,8 +171,8 @@ pub(crate) fn drop_records(
     let mut writer = Writer::new(records)?;
     for (key, old) in keys {
         let row = writer.rows.meta(writer.group, &key_of_record(key))?;
-        // A record with the revision of this entry was written again on purpose.
-        if row.is_some_and(|row| row.mod_revision < writer.state.revision) {
+        // A record with a revision of this entry was written again on purpose.
+        if row.is_some_and(|row| row.mod_revision < revision) {
             writer.keep(key, *old, KeptParts::default())?;
         }
     }

@@ -4,6 +4,7 @@ mod convoys;
 mod equivalence;
 mod functions;
 mod leases;
+mod merged;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
