@@ -43,6 +43,7 @@ pub mod receipt;
 pub mod replicas;
 pub mod reshard;
 pub mod rewind;
+pub mod runs;
 mod shapes;
 pub mod slow;
 pub mod standby;
