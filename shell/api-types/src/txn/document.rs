@@ -10,6 +10,7 @@ use super::{
 use crate::{
     binary::base64_schema,
     limits::TXN_LIST_MAX,
+    runs::TxnStart,
     streams::{IfWaiting, NewRecord, PutScheduleRequest, SCHEDULE_EVERY_MS},
     strict::{given, given_object, object, objects, whole, whole_or_null},
 };
@@ -117,6 +118,8 @@ pub enum TxnOp {
     PutSchedule(#[serde(deserialize_with = "object")] TxnPutSchedule),
     /// Removes a schedule.
     DeleteSchedule(#[serde(deserialize_with = "object")] TxnDeleteSchedule),
+    /// Starts a run of a durable function, unless a run with its ID exists.
+    Start(#[serde(deserialize_with = "object")] TxnStart),
 }
 
 /// Arguments of `ack`. The transaction fails with `FENCED` unless the token is the job's newest, and the job is

@@ -370,6 +370,11 @@ pub enum TxnResponse {
         /// Whether the schedule existed before this operation.
         found: bool,
     },
+    /// Result of `start`.
+    Start {
+        /// False if a run with this ID existed.
+        created: bool,
+    },
     /// A result that this release does not know.
     #[serde(untagged)]
     #[schemars(skip)]
