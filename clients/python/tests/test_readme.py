@@ -26,6 +26,7 @@ PRINTS = {
     "counter": r"5\n",
     "streams": r"42\n",
     "jobs": r"mail to ann\n",
+    "durable": r"tea to Oslo\n",
     "degrade": r"7\ncommitted: 29\n",
     "asyncio": r"\['n/0', .*'n/9'\]\n",
 }

@@ -14,6 +14,8 @@ from ._client._async.access import AsyncAccess
 from ._client._async.cached import AsyncCached
 from ._client._async.client import AsyncClient, AsyncKeyspace
 from ._client._async.election import AsyncElection, AsyncLeadership
+from ._client._async.function_worker import AsyncFunctionWorker
+from ._client._async.functions import AsyncFunction
 from ._client._async.groups import AsyncConsumer, AsyncGroup
 from ._client._async.jobs import AsyncJob
 from ._client._async.leases import AsyncLease, AsyncLock
@@ -21,6 +23,7 @@ from ._client._async.mirror import AsyncMirror
 from ._client._async.nodes import AsyncClusterNodes
 from ._client._async.placer import AsyncPlacer
 from ._client._async.provisional import AsyncDifferences, AsyncProvisionalWrites, AsyncReservation
+from ._client._async.runs import AsyncRun, AsyncStep
 from ._client._async.streams import AsyncStream
 from ._client._async.transaction import AsyncTransaction
 from ._client._async.watch import AsyncOutcomeWatch, AsyncWatch
@@ -29,6 +32,8 @@ from ._client._sync.access import Access
 from ._client._sync.cached import Cached
 from ._client._sync.client import Client, Keyspace
 from ._client._sync.election import Election, Leadership
+from ._client._sync.function_worker import FunctionWorker
+from ._client._sync.functions import Function
 from ._client._sync.groups import Consumer, Group
 from ._client._sync.jobs import Job
 from ._client._sync.leases import Lease, Lock
@@ -36,6 +41,7 @@ from ._client._sync.mirror import Mirror
 from ._client._sync.nodes import ClusterNodes
 from ._client._sync.placer import Placer
 from ._client._sync.provisional import Differences, ProvisionalWrites, Reservation
+from ._client._sync.runs import Run, Step
 from ._client._sync.streams import Stream
 from ._client._sync.transaction import Transaction
 from ._client._sync.watch import OutcomeWatch, Watch
@@ -111,6 +117,23 @@ from ._models.results import (
     Version,
     Written,
 )
+from ._models.runs import (
+    Cancelled,
+    Child,
+    FunctionInfo,
+    NewRun,
+    Reject,
+    RunCancelled,
+    RunChanged,
+    RunDetails,
+    RunError,
+    RunFailed,
+    RunName,
+    RunStatus,
+    RunStep,
+    StepFailed,
+    WaitTimeout,
+)
 from ._models.streams import (
     Appended,
     DelayedCounts,
@@ -150,6 +173,8 @@ __all__ = [
     "AsyncConsumer",
     "AsyncDifferences",
     "AsyncElection",
+    "AsyncFunction",
+    "AsyncFunctionWorker",
     "AsyncGroup",
     "AsyncJob",
     "AsyncKeyspace",
@@ -161,6 +186,8 @@ __all__ = [
     "AsyncPlacer",
     "AsyncProvisionalWrites",
     "AsyncReservation",
+    "AsyncRun",
+    "AsyncStep",
     "AsyncStream",
     "AsyncTransaction",
     "AsyncWatch",
@@ -169,7 +196,9 @@ __all__ = [
     "BreakerPolicy",
     "BulkheadPolicy",
     "Cached",
+    "Cancelled",
     "Change",
+    "Child",
     "Client",
     "ClusterNodes",
     "CompactedError",
@@ -199,6 +228,9 @@ __all__ = [
     "Follow",
     "Followed",
     "Found",
+    "Function",
+    "FunctionInfo",
+    "FunctionWorker",
     "Grant",
     "Group",
     "GroupInfo",
@@ -229,6 +261,7 @@ __all__ = [
     "LostReservation",
     "Mirror",
     "NewRecord",
+    "NewRun",
     "NoQuorumError",
     "NodeChange",
     "NodeInfo",
@@ -255,15 +288,27 @@ __all__ = [
     "Receipt",
     "Record",
     "RecordPage",
+    "Reject",
     "Reservation",
     "Reserved",
     "Result",
     "RetryPolicy",
     "Role",
+    "Run",
+    "RunCancelled",
+    "RunChanged",
+    "RunDetails",
+    "RunError",
+    "RunFailed",
+    "RunName",
+    "RunStatus",
+    "RunStep",
     "Schedule",
     "ScheduleStored",
     "Session",
     "ShardMove",
+    "Step",
+    "StepFailed",
     "Stream",
     "StreamInfo",
     "StreamPosition",
@@ -278,6 +323,7 @@ __all__ = [
     "User",
     "UserLimits",
     "Version",
+    "WaitTimeout",
     "Watch",
     "Worker",
     "Written",

@@ -1,4 +1,6 @@
-"""A throw-away node for the tests of your program, and helpers for its jobs. `quorate.pytest_plugin` has fixtures."""
+"""A throw-away node for the tests of your program, and helpers for its jobs and durable functions.
+`quorate.pytest_plugin` has fixtures.
+"""
 
 import contextlib
 import copy
@@ -14,15 +16,20 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
 from ._client._async.client import AsyncClient, AsyncKeyspace
+from ._client._async.function_worker import AsyncFunctionWorker
+from ._client._async.functions import AsyncFunction
 from ._client._async.jobs import AsyncJob
 from ._client._async.worker import AsyncWorker
 from ._client._sync.client import Client, Keyspace
+from ._client._sync.function_worker import FunctionWorker
+from ._client._sync.functions import Function
 from ._client._sync.groups import Group
 from ._client._sync.jobs import Job
 from ._client._sync.worker import Worker
 from ._models.errors import error, invalid, unsent
 from ._models.jobs import JobQueue
 from ._models.request import Request
+from ._models.runs import QUEUE_PREFIX, WAIT_S_MAX
 from ._runtime.background import INTERRUPTIONS
 from ._runtime.process import this_process
 from ._runtime.waiting import LOOK_EVERY_S
@@ -68,14 +75,21 @@ class Server:
         client._connections = AsyncConnections(keeps_idle=False)
         return client.keyspace(keyspace.name)
 
-    def run_until_idle(self, *works: tuple[Worker, Callable[[Job], object]]) -> list[BaseException]:
+    def run_until_idle(
+        self, *works: tuple[Worker, Callable[[Job], object]] | Function | FunctionWorker
+    ) -> list[BaseException]:
         """Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other.
         Returns the errors of the jobs, but raises a handler's failed assertion. A failed job waits for `skip_waits`,
-        whatever its backoff.
+        whatever its backoff. A durable function, or its worker, needs no handler.
         """
-        attempts, errors, seen = list[Job](), list[BaseException](), -1
+        attempts, errors, seen = list[object](), list[BaseException](), -1
         while seen < (seen := len(attempts)):
-            for worker, handler in works:
+            for work in (each.worker() if isinstance(each, Function) else each for each in works):
+                if isinstance(work, FunctionWorker):
+                    with self._observed(work._jobs, errors) as observed:
+                        attempts.extend(range(work._run(observed, 1, signals=False, until_idle=True)))
+                    continue
+                worker, handler = work
                 Home.check(handler)
 
                 def handle(job: Job, handler: Callable[[Job], object] = handler) -> object:
@@ -88,12 +102,17 @@ class Server:
 
     async def async_run_until_idle(
         self,
-        *works: tuple[AsyncWorker, Callable[[AsyncJob], Awaitable[object]]],
+        *works: tuple[AsyncWorker, Callable[[AsyncJob], Awaitable[object]]] | AsyncFunction | AsyncFunctionWorker,
     ) -> list[BaseException]:
         """Like `run_until_idle`, for asyncio."""
-        attempts, errors, seen = list[AsyncJob](), list[BaseException](), -1
+        attempts, errors, seen = list[object](), list[BaseException](), -1
         while seen < (seen := len(attempts)):
-            for worker, handler in works:
+            for work in (each.worker() if isinstance(each, AsyncFunction) else each for each in works):
+                if isinstance(work, AsyncFunctionWorker):
+                    with self._observed(work._jobs, errors) as observed:
+                        attempts.extend(range(await work._run(observed, 1, signals=False, until_idle=True)))
+                    continue
+                worker, handler = work
                 AsyncHome.check(handler)
 
                 def handle(
@@ -128,10 +147,16 @@ class Server:
     def skip_waits(self, keyspace: Keyspace | AsyncKeyspace) -> int:
         """Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are
         then ready. Schedules keep their times: `run_schedule` appends their records. The call also closes the keys'
-        breakers, but their pauses and limits stay.
+        breakers, but their pauses and limits stay. It ends the sleeps and timeouts of runs too, and counts them.
         """
         # The given client could be that of a production cluster.
-        return _skip_waits(self.client.keyspace(keyspace.name))
+        return self.advance_time(keyspace, WAIT_S_MAX) + _skip_waits(self.client.keyspace(keyspace.name))
+
+    def advance_time(self, keyspace: Keyspace | AsyncKeyspace, seconds: float) -> int:
+        """Brings the end of each sleep, timeout and backoff of all runs nearer. Returns the number of these waits."""
+        own = self.client.keyspace(keyspace.name)
+        queues = [each.name for each in own.streams() if each.name.startswith(QUEUE_PREFIX)]
+        return sum(own.function(queue.removeprefix(QUEUE_PREFIX)).advance_time(seconds) for queue in queues)
 
     def delete(self, keyspace: Keyspace) -> None:
         """Deletes a keyspace with its data."""
@@ -160,7 +185,7 @@ def _skip_waits(keyspace: Keyspace) -> int:
     skipped, deadline = 0, keyspace.client.deadline(START_S_MAX)
     for stream in [keyspace.stream(each.name) for each in keyspace.streams()]:
         moved = [each.id for each in list(stream.delayed()) if stream.move_delayed(each.id, delay_s=0).found]
-        skipped += len(moved)
+        skipped += 0 if stream.name.startswith(QUEUE_PREFIX) else len(moved)
         # With several shards, a move responds after two seconds even if its named record is not appended yet.
         while moved := [each for each in moved if stream.get_delayed(each)]:
             time.sleep(min(LOOK_EVERY_S, deadline.for_next_request()))
@@ -170,9 +195,8 @@ def _skip_waits(keyspace: Keyspace) -> int:
             pages = [group.jobs(queue.stream, "retrying")]
             while pages[-1].next is not None:
                 pages.append(group.jobs(queue.stream, "retrying", after=pages[-1].next))
-            skipped += len(
-                [group.run_job(job.stream, job.partition, job.offset) for page in pages for job in page.jobs]
-            )
+            ready = [group.run_job(job.stream, job.partition, job.offset) for page in pages for job in page.jobs]
+            skipped += 0 if queue.stream.startswith(QUEUE_PREFIX) else len(ready)
     return skipped
 
 

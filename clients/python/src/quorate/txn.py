@@ -8,6 +8,7 @@ from ._models.delayed import IfWaiting, checked_name, move_json, put_json, sched
 from ._models.errors import flag, several, wrong_type
 from ._models.jobs import TakenJob
 from ._models.request import check_keep_ttl, milliseconds
+from ._models.runs import NamedFunction, NewRun, function_name, run_json
 from ._models.streams import NewRecord, record_json
 
 Compare = NewType("Compare", dict[str, Any])
@@ -137,6 +138,11 @@ def put_schedule(
 def delete_schedule(stream: str, name: str) -> Operation:
     """Removes a schedule. A missing schedule is no error. Not for nested transactions."""
     return Operation({"delete_schedule": {"stream": stream, "name": checked_name(name)}})
+
+
+def start(function: NamedFunction | str, id: str, input: object = None, *, key: str | None = None) -> Operation:
+    """Starts a run of a durable function, unless a run with this ID exists. Not for nested transactions."""
+    return Operation({"start": {"function": function_name(function), "run": run_json(NewRun(id, input, key))}})
 
 
 def commit_offset(group: str, stream: str, partition: int, offset: int, *, stream_id: int | None) -> Operation:

@@ -242,11 +242,11 @@ def delay_ms(delay_s: float) -> int:
     return delay
 
 
-def error_text(cause: object) -> str:
+def error_text(cause: object, bytes_max: int = ERROR_BYTES_MAX) -> str:
     """Returns the part of an error that a job keeps, as valid UTF-8."""
     if isinstance(cause, BaseException):
         cause = "".join(traceback.format_exception_only(cause)).strip()
-    return str(cause).encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore")
+    return str(cause).encode(errors="replace")[:bytes_max].decode(errors="ignore")
 
 
 def work_request[T](

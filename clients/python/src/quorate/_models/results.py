@@ -19,6 +19,7 @@ _ON_STREAMS = (
     "cancel_delayed",
     "put_schedule",
     "delete_schedule",
+    "start",
 )
 _OPERATIONS = ("put", "increment", "get", "range", "delete", "txn", *_ON_STREAMS)
 
@@ -200,6 +201,8 @@ class Done:
     """For the `append` of a delayed record: the ID by which it is moved or cancelled."""
     was_waiting: bool | None = None
     """For an operation on a delayed record or a schedule: whether that existed before."""
+    created: bool | None = None
+    """For `start`: False if a run with this ID existed."""
 
     @classmethod
     def parse(cls, said: Mapping[str, Any]) -> Done:
@@ -225,6 +228,7 @@ class Done:
             mod_revision=done.get("mod_revision"),
             delayed_id=done.get("delayed_id"),
             was_waiting=done.get("found"),
+            created=done.get("created"),
         )
 
 

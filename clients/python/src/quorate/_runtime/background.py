@@ -6,7 +6,8 @@ import contextvars
 import queue
 import threading
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any
+from types import TracebackType
+from typing import Any, Self
 
 Event = threading.Event
 AsyncEvent = asyncio.Event
@@ -60,6 +61,31 @@ class AsyncWakeup:
                 if timer is not None:
                     timer.cancel()
         self._is_set = False
+
+
+class Stoppable(contextlib.ExitStack):
+    """A block of the program's code."""
+
+    def stop(self) -> None:
+        """Does nothing, since a thread cannot be stopped safely."""
+
+
+class AsyncStoppable:
+    """Like `Stoppable`, but `stop` cancels the block, which then raises `TimeoutError`."""
+
+    async def __aenter__(self) -> Self:
+        self._timeout = await asyncio.timeout(None).__aenter__()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, raised: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._timeout.__aexit__(kind, raised, trace)
+
+    def stop(self) -> None:
+        """Cancels the block once."""
+        if self._timeout.when() is None:
+            self._timeout.reschedule(0)
 
 
 class Interrupted(BaseException):

@@ -53,15 +53,29 @@ def with_traced_records[T](request: Request[T]) -> Request[T]:
         carried = key.partition(".")[2] if isinstance(key, str) and key.startswith(AUTOMATIC_KEY_PREFIX) else ""
     if not carried or not request.body or not APPENDING_PATH.fullmatch(request.path):
         return request
-    document = json.loads(request.body)
-    lacking = [each for each in _records(document) if not any(map(_is_parent, each.get("headers") or ()))]
-    if not lacking:
+    if not _add_context(document := json.loads(request.body), carried):
         return request
+    return replace(request, body=as_json(document), automatic_key=key or f"{automatic_key()}.{carried}")
+
+
+def trace_document(document: dict[str, Any]) -> dict[str, Any]:
+    """Gives the records and runs of a step's transaction the trace context."""
+    if carried := _present_context():
+        _add_context(document, carried)
+    return document
+
+
+def _add_context(document: dict[str, Any], carried: str) -> bool:
+    """Returns whether any record or started run has lacked the context."""
+    lacking = [each for each in _records(document) if not any(map(_is_parent, each.get("headers") or ()))]
     named = zip(NAMES_BASE64, carried.split(".", 1), strict=False)
     headers = [{"name_base64": name, "value": value} for name, value in named]
     for record in lacking:
         record["headers"] = [*(record.get("headers") or ()), *headers]
-    return replace(request, body=as_json(document), automatic_key=key or f"{automatic_key()}.{carried}")
+    runs = [part["start"]["run"] for part in (*document.get("then", ()), *document.get("else", ())) if "start" in part]
+    for run in runs:
+        run.setdefault("traceparent", carried.partition(".")[0])
+    return bool(lacking or runs)
 
 
 def _records(document: dict[str, Any]) -> Iterator[dict[str, Any]]:
@@ -74,6 +88,16 @@ def _records(document: dict[str, Any]) -> Iterator[dict[str, Any]]:
 
 def _is_parent(header: dict[str, Any]) -> bool:
     return header.get("name_base64") == NAMES_BASE64[0]
+
+
+def step_span(name: str, run_id: str, attempt: int) -> contextlib.AbstractContextManager[object]:
+    """Returns the span of a step's attempt, which is a child of its wakeup's span."""
+    if (api := _api()) is None:
+        return contextlib.nullcontext()
+    span: contextlib.AbstractContextManager[object] = api.get_tracer("quorate").start_as_current_span(
+        f"step {name}", attributes={"quorate.run.id": run_id, "quorate.attempt": attempt}
+    )
+    return span
 
 
 def job_span(job: TakenJob) -> contextlib.AbstractContextManager[object]:

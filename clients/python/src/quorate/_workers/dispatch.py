@@ -186,6 +186,11 @@ class Dispatch[J: TakenJob]:
         self.clock.set()
         self.taker.set()
 
+    def restart_limit(self, job: J, now: float) -> None:
+        """Begins a job's time limit anew."""
+        if (slot := self._running.get(job)) is not None:
+            slot.limit_at = now + self.settings.time_limit_s
+
     def on_exit(self, job: J, cause: object) -> None:
         """Records that a job is ending the process."""
         if not job._has_result:

@@ -26,9 +26,9 @@ class Home:
         self._context = contextvars.copy_context()
 
     @staticmethod
-    def check(handler: object) -> None:
+    def check(handler: object, arguments: str = "a job", count: int = 1) -> None:
         """Refuses a handler whose call would not run its code."""
-        _check_function(handler)
+        _check_function(handler, arguments, count)
         if inspect.iscoroutinefunction(handler):
             raise invalid("the handler is a coroutine function, but the client has no event loop", WITH_ASYNCIO)
 
@@ -48,6 +48,12 @@ class Home:
         """Checks the value that a handler has returned."""
         _check_result(returned)
 
+    @staticmethod
+    def value(returned: object) -> object:
+        """Returns the value of a durable function or a step, if its code has run."""
+        _check_result(returned)
+        return returned
+
 
 class AsyncHome:
     """Like `Home`, but for tasks."""
@@ -58,9 +64,9 @@ class AsyncHome:
         self._steps_since = 0.0
 
     @staticmethod
-    def check(handler: object) -> None:
+    def check(handler: object, arguments: str = "a job", count: int = 1) -> None:
         """Refuses a handler whose call would not run its code. A plain function may still return an awaitable."""
-        _check_function(handler)
+        _check_function(handler, arguments, count)
 
     def soon(self, step: Callable[[], object]) -> None:
         """Runs a step in the event loop, in one turn with all steps that are due. Any thread may call this."""
@@ -94,6 +100,11 @@ class AsyncHome:
             on_mistake(invalid("the handler is a plain function, but the client is for asyncio", WITH_ASYNCIO))
         _check_result(returned)
 
+    @staticmethod
+    async def value(returned: object) -> object:
+        """Awaits the value of a durable function or a step. A plain function, such as a lambda, is no mistake here."""
+        return Home.value(await returned if inspect.isawaitable(returned) else returned)
+
     def _run_steps(self) -> None:
         with self._lock:
             steps, self._steps = self._steps, []
@@ -117,16 +128,17 @@ def _fresh(context: contextvars.Context) -> contextvars.Context:
     return copy
 
 
-def _check_function(handler: object) -> None:
+def _check_function(handler: object, arguments: str, count: int) -> None:
     if not callable(handler):
-        raise wrong_type(handler, "a function as the handler", "pass a function that takes the job")
+        raise wrong_type(handler, "a function as the handler", f"pass a function that takes {arguments}")
     if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
         raise invalid("the handler is a generator, so its code would not run", "remove its `yield`")
     try:
         # A decorator may pass further arguments to the function that it wraps.
-        inspect.signature(handler, follow_wrapped=False).bind(None)
+        inspect.signature(handler, follow_wrapped=False).bind(*[None] * count)
     except TypeError as wrong:
-        raise invalid(f"the handler cannot be called with a job: {wrong}", "give it one parameter") from None
+        advice = "give it one parameter" if count == 1 else f"give it {count} parameters"
+        raise invalid(f"the handler cannot be called with {arguments}: {wrong}", advice) from None
     except ValueError:
         pass  # Some built-in functions have no signature.
 

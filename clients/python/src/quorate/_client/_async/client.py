@@ -7,6 +7,7 @@ from quorate._models.bytes import Bytes, optional_bytes, to_bytes
 from quorate._models.errors import QuorateError, invalid, wrong_type
 from quorate._models.request import Answer, Request, Resend, as_json, segment
 from quorate._models.results import Entry, KeyspaceInfo, Written
+from quorate._models.runs import FunctionInfo, function_list
 from quorate._models.streams import GroupInfo, StreamInfo, group_info, stream_info
 from quorate._models.together import distinct_keys
 from quorate._transport._async.transport import AsyncTransport
@@ -16,6 +17,7 @@ from .batches import get_in_steps, put_in_batches
 from .cached import AsyncCached
 from .election import AsyncElection
 from .function_call import AsyncFunctionCall
+from .functions import AsyncFunction
 from .groups import AsyncGroup
 from .keys import AsyncKeys
 from .leases import AsyncLease, AsyncLock
@@ -231,6 +233,14 @@ class AsyncKeyspace(AsyncKeys):
     def groups(self) -> AsyncIterator[GroupInfo]:
         """Iterates over the consumer groups, by name."""
         return listed(self.client, f"{self.path}/groups", "groups", group_info)
+
+    def function(self, name: str, *, version: int = 1) -> AsyncFunction:
+        """Returns a handle for a durable function, and sends no request. A run keeps the `version` that began it."""
+        return AsyncFunction(self, name, version)
+
+    async def functions(self) -> tuple[FunctionInfo, ...]:
+        """Returns the durable functions with the numbers of their runs, by name."""
+        return await self.client.call(Request("GET", f"{self.path}/functions", function_list))
 
 
 def _keyspace_info(answer: Answer) -> KeyspaceInfo:

@@ -27,6 +27,7 @@ from quorate._models.footprint import Footprint, KeyRange
 from quorate._models.receipt import Receipt
 from quorate._models.request import Answer, Request, as_json
 from quorate._models.results import Item, item, lease_id
+from quorate._models.runs import NamedFunction, function_name
 from quorate._models.streams import Delivery, NewRecord
 
 from .groups import AsyncConsumer
@@ -191,6 +192,11 @@ class AsyncTransaction:
         """Removes a schedule at the commit, if it exists."""
         self._check()
         self._on_streams.append(txn.delete_schedule(stream, name))
+
+    def start(self, function: NamedFunction | str, id: str, input: object = None, *, key: str | None = None) -> None:
+        """Starts a run of a durable function at the commit, unless a run with this ID exists."""
+        self._check()
+        self._on_streams.append(txn.start(function_name(function, self._keyspace.name), id, input, key=key))
 
     def commit_delivery(self, consumer: AsyncConsumer, delivery: Delivery) -> None:
         """Commits polled records with the function's writes, so that they take effect exactly once. If the group's

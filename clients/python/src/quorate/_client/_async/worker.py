@@ -54,7 +54,7 @@ class AsyncWorker:
         self._grace_s = at_least(0, "grace_s", grace_s)
         self._backoff, self._on_error = backoff, on_error or log_error
         self._is_stopped = False
-        self._runs: list[AsyncRun] = []
+        self._runs: list[_Supervisor] = []
 
     async def run(
         self,
@@ -79,7 +79,7 @@ class AsyncWorker:
         at_least(1, "concurrency", whole("concurrency", concurrency))
         member, times = self._member or process_name(), (self._lease_s, self._time_limit_s, self._grace_s)
         settings = Settings(self.streams, member, concurrency, *times, self._backoff, flag("until_idle", until_idle))
-        self._runs.append(run := AsyncRun(self, settings, handler))
+        self._runs.append(run := _Supervisor(self, settings, handler))
         try:
             run.dispatch.wants_stop |= self._is_stopped
             listening = on_termination(run.on_signal, lambda: run.dispatch.is_over)
@@ -99,7 +99,7 @@ class AsyncWorker:
             run.dispatch.clock.set()
 
 
-class AsyncRun:
+class _Supervisor:
     """One call of `run`. Its caller is the supervisor, which reports errors and passes interruptions on."""
 
     def __init__(

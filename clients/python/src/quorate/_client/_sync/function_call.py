@@ -109,6 +109,13 @@ class FunctionCall:
 
     def _commit(self, run: Transaction) -> bool:
         """Returns whether the reads still held."""
+        succeeded = self._apply(run)
+        if not succeeded and run._offset_guards and not self._hold(run._offset_guards):
+            detail = "the group's offset has moved since the poll"
+            raise error(Problem("CONFLICT", "not_applied", detail, "poll again", True))
+        return succeeded
+
+    def _apply(self, run: Transaction) -> bool:
         if not (writes := run._operations()) and self._key is None:
             return self._reads_hold(run)
         request = self._under_key([*run._guards, *run._offset_guards], writes)
@@ -120,9 +127,6 @@ class FunctionCall:
         except QuorateError as failure:
             raise self._advised(failure.problem) from None
         self._is_in_doubt |= was_lost and self._key is not None
-        if not succeeded and run._offset_guards and not self._hold(run._offset_guards):
-            detail = "the group's offset has moved since the poll"
-            raise error(Problem("CONFLICT", "not_applied", detail, "poll again", True))
         return succeeded
 
     def _reads_hold(self, run: Transaction) -> bool:

@@ -14,6 +14,7 @@ def listed[T](
     field: str,
     parse: Callable[[Mapping[str, Any], Receipt], T],
     limit: int | None = None,
+    filters: Mapping[str, str | None] | None = None,
 ) -> Iterator[T]:
     """Iterates over the items in this field of each page."""
 
@@ -23,7 +24,8 @@ def listed[T](
 
     after: str | None = None
     while True:
-        items, after = client.call(Request("GET", path, page, params={"after": after, "limit": limit}))
+        params = {**(filters or {}), "after": after, "limit": limit}
+        items, after = client.call(Request("GET", path, page, params))
         for found in items:
             yield found
         if after is None:
