@@ -15,6 +15,7 @@ const PAGES = {
   shards: 'grid',
   keys: 'key',
   streams: 'stream',
+  runs: 'play',
   locks: 'lock',
   slow: 'clock',
   top: 'bars',
@@ -44,7 +45,7 @@ function switchTheme() {
 function drawTop() {
   const { name, params } = route();
   const links = Object.entries(PAGES).map(([id, symbol]) => {
-    const keyspace = ['keys', 'streams', 'locks'].includes(id) ? params.get('keyspace') : null;
+    const keyspace = ['keys', 'streams', 'runs', 'locks'].includes(id) ? params.get('keyspace') : null;
     const current = id === (name || START) ? 'page' : null;
     return h('a', { href: href(id, { keyspace }), 'aria-current': current }, icon(symbol), pageTitle(id));
   });

@@ -45,6 +45,13 @@ export function printable(value, max = 120) {
   return line.length > max ? `${line.slice(0, max)}…` : line;
 }
 
+/** Keeps the lines of a stack trace, and escapes all other invisible characters. @param {string} error */
+export const errorLines = (error) =>
+  error
+    .split('\n')
+    .map((line) => printable(line, Infinity))
+    .join('\n');
+
 /** Indents an object or array token by token, so that large numbers keep their digits. @param {string} text */
 function indentJson(text) {
   try {

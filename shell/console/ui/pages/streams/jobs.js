@@ -6,7 +6,7 @@ import { h, render, slot } from '../../lib/dom.js';
 import { ago, capital, compact, count, duration } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { button, card, empty, live, pager, table, tabs } from '../../lib/ui.js';
-import { printable } from '../../lib/value.js';
+import { errorLines, printable } from '../../lib/value.js';
 import { cancelJob, jobName, returnAll, returnJob, runJob } from './job-actions.js';
 import { read } from './reads.js';
 import { recordView, text } from './records.js';
@@ -60,13 +60,6 @@ const inspect = ({ keyspace }, state, job) =>
       job.last_error !== null && ['Last error', h('div.mono.wrap', errorLines(job.last_error))],
     ]),
   });
-
-/** Keeps the lines of a stack trace, and escapes all other invisible characters. @param {string} error */
-const errorLines = (error) =>
-  error
-    .split('\n')
-    .map((line) => printable(line, Infinity))
-    .join('\n');
 
 /**
  * Returns a function that takes the stream's newest counts.
