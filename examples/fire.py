@@ -6,18 +6,22 @@ it started.
 
 import argparse
 import contextlib
+import multiprocessing
 import os
 import pathlib
 import random
+import signal
 import sys
 import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from multiprocessing.process import BaseProcess
 
-from quorate import Client, Credentials, InvalidArgumentError, QuorateError
+from quorate import Client, Credentials, Function, InvalidArgumentError, Keyspace, QuorateError
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[1] / "verify" / "process"))
 
@@ -174,6 +178,46 @@ def two_sites(given: argparse.Namespace) -> Iterator[Sites]:
         yield Sites(*cluster)
 
 
+class Workers:
+    """The processes of the workers. Each runs `work(*arguments)`."""
+
+    def __init__(self, work: Callable[..., None], *arguments: object) -> None:
+        self._work, self._arguments, self.kills = work, arguments, 0
+        self.running: list[BaseProcess] = []
+
+    def start(self) -> BaseProcess:
+        """Adds a worker."""
+        process = multiprocessing.get_context("spawn").Process(target=self._work, args=self._arguments)
+        process.start()
+        self.running.append(process)
+        return process
+
+    def end(self, process: BaseProcess, how: signal.Signals) -> None:
+        """Sends a worker the signal, and waits for its end."""
+        assert process.is_alive(), "a worker has exited"
+        send_signal(process, how)
+        process.join()
+        self.running.remove(process)
+
+    def crash_one(self, dice: random.Random) -> None:
+        """Kills a worker after a while, and starts another."""
+        time.sleep(dice.uniform(0.5, 1.5))
+        self.end(dice.choice(self.running), signal.SIGKILL)
+        self.kills += 1
+        self.start()
+
+    def close(self) -> None:
+        """Kills all workers."""
+        for process in self.running:
+            process.kill()
+            process.join()
+
+
+def send_signal(process: BaseProcess, which: signal.Signals) -> None:
+    assert process.pid is not None
+    os.kill(process.pid, which)
+
+
 def create(nodes: list[str], name: str, contract: Mapping[str, object]) -> None:
     """A keyspace that can be used at every node: each answers once it can be used there."""
     for node in nodes:
@@ -210,6 +254,27 @@ def at_once(count: int, seconds: float, work: Callable[[int], object]) -> tuple[
     if failures:
         raise failures[0]
     return sum(done), sum(refused)
+
+
+def stored(keyspace: Keyspace, prefix: str) -> dict[str, str]:
+    """Returns the values below a prefix, by the rest of their keys."""
+    return {item.key.removeprefix(prefix): item.text for item in keyspace.scan(prefix)}
+
+
+def ended_runs(
+    function: Function, ids: Iterable[str], seconds: float, meanwhile: Callable[[], None] = lambda: None
+) -> dict[str, str]:
+    """Waits until these runs have ended, and returns the state of each run of the function."""
+
+    def has_ended(run: str) -> bool:
+        if function.status(run).state in {"completed", "failed", "cancelled"}:
+            return True
+        meanwhile()
+        return False
+
+    for run in ids:
+        wait_until(f"the run {run} ends", partial(has_ended, run), seconds, 0.1)
+    return {run.id: run.state for run in function.list()}
 
 
 def verdict(said: str, wrong: list[str]) -> int:

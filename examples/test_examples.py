@@ -18,6 +18,8 @@ pytest_plugins = ["harness.pytest_harness"]
 
 SHAPE = shapes.selected()
 EXAMPLES = {
+    "agent": "--without-steps",
+    "checkout": "--without-undo",
     "customers": "--without-flow-control",
     "feed": "--without-token",
     "jobs": "--on-redis",

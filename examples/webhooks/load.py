@@ -4,8 +4,6 @@ Invariant: each webhook of each order arrives, and is in the books once. Ends an
 """
 
 import contextlib
-import multiprocessing
-import os
 import pathlib
 import random
 import signal
@@ -46,46 +44,6 @@ def work(nodes: list[str], name: str, broken: bool) -> None:
         sender.serve(lease_s=LEASE_S, on_error=lambda *_: None)
 
 
-class Workers:
-    """The processes of the workers."""
-
-    def __init__(self, *arguments: object) -> None:
-        self._arguments, self.kills = arguments, 0
-        self.running: list[BaseProcess] = []
-
-    def start(self) -> BaseProcess:
-        """Adds a worker."""
-        process = multiprocessing.get_context("spawn").Process(target=work, args=self._arguments)
-        process.start()
-        self.running.append(process)
-        return process
-
-    def end(self, process: BaseProcess, how: signal.Signals) -> None:
-        """Sends a worker the signal, and waits for its end."""
-        assert process.is_alive(), "a worker has exited"
-        send_signal(process, how)
-        process.join()
-        self.running.remove(process)
-
-    def crash_one(self, dice: random.Random) -> None:
-        """Kills a worker after a while, and starts another."""
-        time.sleep(dice.uniform(0.5, 1.5))
-        self.end(dice.choice(self.running), signal.SIGKILL)
-        self.kills += 1
-        self.start()
-
-    def close(self) -> None:
-        """Kills all workers."""
-        for process in self.running:
-            process.kill()
-            process.join()
-
-
-def send_signal(process: BaseProcess, which: signal.Signals) -> None:
-    assert process.pid is not None
-    os.kill(process.pid, which)
-
-
 class Receiver(ThreadingHTTPServer):
     """The subscribers' server. It counts the calls of each webhook, and fails one in ten."""
 
@@ -102,7 +60,7 @@ class Receiver(ThreadingHTTPServer):
     def status(self, order: str, path: str) -> int:
         """Receives one call."""
         if victim := self.victim:
-            send_signal(victim, signal.SIGSTOP)
+            fire.send_signal(victim, signal.SIGSTOP)
             self.victim = None
         elif self._dice.random() < 0.1:
             return 503
@@ -138,7 +96,7 @@ def is_drained(shop: Shop) -> bool:
     return not any(queue.waiting + queue.running + queue.retrying for queue in shop.senders.queues().queues)
 
 
-def overtake(shop: Shop, workers: Workers, receiver: Receiver) -> None:
+def overtake(shop: Shop, workers: fire.Workers, receiver: Receiver) -> None:
     """Pauses a worker during a call, until another worker has finished the same job."""
     paused = receiver.victim = workers.start()
     shop.place("first", receiver.urls)
@@ -146,18 +104,14 @@ def overtake(shop: Shop, workers: Workers, receiver: Receiver) -> None:
     for _ in range(WORKERS):
         workers.start()
     fire.wait_until("another worker finishes the job", lambda: is_drained(shop), PATIENCE_S)
-    send_signal(paused, signal.SIGCONT)
+    fire.send_signal(paused, signal.SIGCONT)
     workers.end(paused, signal.SIGTERM)
 
 
 def findings(shop: Shop, placed: list[str], receiver: Receiver) -> list[str]:
     """Returns the violations of the invariant."""
-
-    def stored(kind: str) -> dict[str, str]:
-        prefix = f"{shop.name}/{kind}/"
-        return {item.key.removeprefix(prefix): item.text for item in shop.keyspace.scan(prefix)}
-
-    orders, books, calls = stored("order"), stored("sent"), Counter(receiver.accepted)
+    orders, books = (fire.stored(shop.keyspace, f"{shop.name}/{kind}/") for kind in ("order", "sent"))
+    calls = Counter(receiver.accepted)
     wrong = [f"order {order} was acknowledged, and is lost" for order in placed if order not in orders]
     wrong += [f"{path} was called for {order}, which is no order" for order, path in calls if order not in orders]
     for order in orders:
@@ -176,7 +130,7 @@ def main() -> int:
         fire.nodes(given) as nodes,
         Client(nodes, deadline_s=PATIENCE_S) as client,
         receiving(given.seed) as receiver,
-        contextlib.closing(Workers(nodes, name, given.broken)) as workers,
+        contextlib.closing(fire.Workers(work, nodes, name, given.broken)) as workers,
     ):
         shop, numbers = Shop(client.keyspace(), name), [0] * given.clients
         shop.create(backoff_ms=50, backoff_max_ms=500)
