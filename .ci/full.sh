@@ -128,6 +128,12 @@ step_steady_state() {
     python3 benches/lockstep/cpu_time.py "$quorate" --steady --keys 2000 --history 2000 --etcd target/etcd-3.5/etcd --redis
 }
 
+step runs_bench works 15 "the loads of durable functions have right results in Quorate and its peers, at a small size" \
+    release python-client npm /usr/lib/postgresql
+step_runs_bench() {
+    "$venv/python3" benches/runs/runs.py "$quorate" --loads writes children --rounds 1 --runs 40 --children 20 --callers 4
+}
+
 step faults works 30 "partitions, lost writes, kills, clock jumps, lag, watches" \
     release programs ip faketime
 step_faults() {

@@ -30,6 +30,7 @@ declare -A debian=(
     [tinyproxy]="tinyproxy-bin"
     [valgrind]="valgrind"
     [zstd]="zstd"
+    [/usr/lib/postgresql]="postgresql"
     [/usr/share/doc/libnss-wrapper]="libnss-wrapper"
     [/usr/share/gocode/src/github.com/Shopify/sarama]="golang-github-shopify-sarama-dev"
     [/usr/share/gocode/src/go.etcd.io/etcd]="golang-etcd-server-dev"

@@ -26,21 +26,31 @@ class Meter:
     def __init__(self, pids: Iterable[int]) -> None:
         self.pids = list(pids)
 
+    def used_s(self) -> float:
+        """Returns the processes' CPU time so far."""
+        return cpu_seconds(self.pids)
+
     def __enter__(self) -> Self:
-        self.seconds, self._cpu_s = -time.monotonic(), -cpu_seconds(self.pids)
+        self.seconds, self._cpu_s = -time.monotonic(), -self.used_s()
         return self
 
     def __exit__(self, failure: object, *_: object) -> None:
         # A process that has died has no clock, and that error would hide the block's error.
         if not failure:
             self.seconds += time.monotonic()
-            self._cpu_s += cpu_seconds(self.pids)
+            self._cpu_s += self.used_s()
 
     def cost(self, operations: float) -> Cost:
         return Cost(self._cpu_s / operations * 1e6, operations / self.seconds)
 
 
 type NewMeter = Callable[[Iterable[int]], Meter]
+
+
+def spread(values: Sequence[float], digits: int) -> str:
+    """Returns the median of several rounds with their range, as a table's cell."""
+    low, middle, high = (f"{value:,.{digits}f}" for value in (min(values), statistics.median(values), max(values)))
+    return middle if low == high else f"{middle} ({low} to {high})"
 
 
 def median(costs: Sequence[Cost]) -> Cost:

@@ -20,7 +20,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[1:1] = [str(ROOT / folder) for folder in ("benches", "verify/process", "verify/process/redis_clients")]
 
-from meter import Cost, Meter, NewMeter
+from meter import Cost, Meter, NewMeter, spread
 from rounds import alternate
 
 import fairness
@@ -87,11 +87,6 @@ async def measure(system: System, load: Load, parent: str | None, new_meter: New
             with new_meter(queue.pids) as meter:
                 await queue.work()
     return meter.cost(load.jobs - load.hangs)
-
-
-def spread(values: list[float], digits: int) -> str:
-    low, median, high = (f"{value:,.{digits}f}" for value in (min(values), statistics.median(values), max(values)))
-    return median if low == high else f"{median} ({low} to {high})"
 
 
 def compare(name: str, comparison: fairness.Comparison, rounds: int) -> None:
