@@ -182,6 +182,14 @@ pub const DIFFERENCES_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// byte `0xff`.
 pub const RESERVED_KEY_PREFIX: [u8; 8] = [0xff; 8];
 
+/// Prefix of the keys of durable functions. They are the last keys before the reserved ones, and ordinary keys for the
+/// state machine. The gateway hides them from clients. The prefix is long, so that no client has such a key.
+pub const RUN_KEY_PREFIX: [u8; 20] = {
+    let mut prefix = [0xff; 20];
+    prefix[7] = 0xfe;
+    prefix
+};
+
 /// Whether a key is reserved for the group's own records: see [`RESERVED_KEY_PREFIX`].
 #[inline]
 pub fn is_reserved_key(key: &[u8]) -> bool {

@@ -207,6 +207,14 @@ pub const MARKS: &[(&str, &str)] = &[
     ("checkpoint_waits_for_cut", "A standby node held its checkpoint, since no cut covered it"),
     ("checkpoint_passed_cut", "A standby node could hold its checkpoint no longer"),
     ("journal_restarted", "The journal of a collection began its next generation"),
+    ("run_commit_repeated", "A worker repeated a commit that was applied already"),
+    ("run_commit_fenced", "A commit came from a job that did not own its run"),
+    ("run_taken_over", "A job claimed a running run, whose worker was lost"),
+    ("run_wakeup_snoozed", "A wakeup met a run that another job owned"),
+    ("run_timer_renewed", "A wakeup came before the deadline of its run"),
+    ("run_write_conflicted", "A run changed between the read of an operation and its write"),
+    ("run_wait_timed_out", "The wait for a signal reached its timeout"),
+    ("run_parent_woken", "The end of a child woke its parent"),
 ];
 
 /// Index of a mark, computed at compile time.

@@ -1,6 +1,6 @@
 //! Deliberate bugs, to prove that a checker catches each. `verify/planted/bugs.tsv` lists the source of each bug
 //! and the checker that caught it.
-//! The bugs of streams, queues and schedules are in `streams.rs`.
+//! The bugs of streams, queues, schedules and runs are in `streams.rs`.
 //!
 //! A node runs with at most one of them. Each bug is a call of `types::planted!` or `types::has_bug!` that skips a
 //! safeguard. Only builds with debug assertions can have the feature `planted`, so release builds have none of them.

@@ -1,4 +1,4 @@
-//! The part of the [catalogue](super::catalogue) with the bugs of streams, queues and schedules.
+//! The part of the [catalogue](super::catalogue) with the bugs of streams, queues, schedules and runs.
 
 /// Defines the macro that declares these bugs behind the others.
 macro_rules! catalogue {
@@ -101,4 +101,20 @@ catalogue! {
     CancelAfterDue,
     /// A unique job frees its name when it is appended, so a second job waits beside it.
     AppendFreesName,
+    /// A job commits a step although another job owns the run.
+    StepIgnoresOwner,
+    /// A step's writes and its record are two transactions.
+    WritesOutsideStep,
+    /// A repeated commit of a run's owner is applied again.
+    OwnerNotCounted,
+    /// A second start with the same ID begins the run anew.
+    SecondStartResets,
+    /// A wait misses a signal or a child's end between its read and its write.
+    WaitIgnoresInbox,
+    /// A wakeup before a run's deadline leaves the run without a timer.
+    TimerNotRenewed,
+    /// A run whose worker was lost is never claimed again.
+    LostOwnerBlocks,
+    /// The timeout of a wait reaches the worker, but is not recorded.
+    TimeoutNotStored,
 }

@@ -1,0 +1,104 @@
+//! The deletion of runs.
+//!
+//! No unfinished run is deleted. A run goes only after its descendants, so each child has its parent, and a
+//! new run with the same ID meets no old child.
+
+use types::{ErrorCode, Problem};
+
+use crate::Store;
+use crate::batches::{Guess, after_effects, apply_each};
+use crate::draft::{Draft, Planned};
+use crate::inspect::children_of;
+use crate::keys::{Part, RunKeys};
+use crate::limits::check_function;
+
+/// The conditions of a deletion.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    /// The time before which the run must have ended.
+    pub ended_before_ms: u64,
+    /// Number of the run's children that are known to be deleted.
+    pub cleared: u32,
+}
+
+pub(crate) enum Removal {
+    Deleted,
+    Absent,
+    /// These children must go first.
+    HasChildren(u32),
+    /// The run, or one of its children, is unfinished or has ended too recently.
+    Kept(String),
+}
+
+/// Deletes an ended run with its descendants. Returns whether it existed.
+///
+/// # Errors
+/// `CONFLICT` if any of these runs is unfinished.
+pub async fn delete<S: Store>(store: &S, function: &str, id: &str) -> Result<bool, Problem> {
+    check_function(function)?;
+    let mut deleted = 0;
+    let kept = delete_tree(store, RunKeys::of(function, id), u64::MAX, &mut deleted).await;
+    let problem = match kept {
+        Ok(None) => return Ok(deleted > 0),
+        Ok(Some(id)) => Problem::not_applied(
+            ErrorCode::Conflict,
+            format!("the run {id:?}, or one of its children, has not ended"),
+            "cancel that run, and wait for its end",
+        ),
+        Err(problem) => problem,
+    };
+    Err(if deleted > 0 { after_effects(problem) } else { problem })
+}
+
+enum Task {
+    Delete(Vec<(RunKeys, Terms)>),
+    /// Deletes so many children of a run, and then the run.
+    Clear(RunKeys, u32),
+}
+
+/// Deletes a run with its descendants, and adds their number. Returns the ID of a run that prevents it.
+pub(crate) async fn delete_tree<S: Store>(
+    store: &S,
+    root: RunKeys,
+    ended_before_ms: u64,
+    deleted: &mut u64,
+) -> Result<Option<String>, Problem> {
+    let terms = Terms { ended_before_ms, cleared: 0 };
+    let mut tasks = vec![Task::Delete(vec![(root, terms)])];
+    while let Some(task) = tasks.pop() {
+        let runs = match task {
+            Task::Delete(runs) => runs,
+            Task::Clear(parent, cleared) => {
+                let children = children_of(store, &parent, terms).await?;
+                tasks.push(Task::Delete(vec![(parent, Terms { cleared, ..terms })]));
+                children
+            }
+        };
+        let removals = apply_each(store, &runs, remove, Guess::Nothing).await;
+        *deleted +=
+            removals.iter().filter(|removal| matches!(removal, Ok(Some(Removal::Deleted)))).count() as u64;
+        for ((keys, _), removal) in runs.into_iter().zip(removals) {
+            match removal? {
+                Some(Removal::HasChildren(children)) => tasks.push(Task::Clear(keys, children)),
+                Some(Removal::Kept(id)) => return Ok(Some(id)),
+                Some(Removal::Deleted | Removal::Absent) | None => {}
+            }
+        }
+    }
+    Ok(None)
+}
+
+pub(crate) fn remove(draft: &mut Draft<'_>, keys: &RunKeys, terms: &Terms) -> Planned<Removal> {
+    let Some(run) = draft.run(keys)? else { return Ok(Removal::Absent) };
+    let header = &run.header;
+    let has_open_child =
+        header.children > 0 && draft.number(&keys.part(Part::Ended))? < i64::from(header.children);
+    if !header.state.has_ended() || header.ended_ms >= terms.ended_before_ms || has_open_child {
+        return Ok(Removal::Kept(header.name.id.clone()));
+    }
+    if header.children > terms.cleared {
+        return Ok(Removal::HasChildren(header.children));
+    }
+    draft.remove(run)?;
+    Ok(Removal::Deleted)
+}
