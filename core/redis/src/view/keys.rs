@@ -9,7 +9,7 @@ use keyspace::{
 };
 use types::{
     ErrorCode, LeaseId, Problem,
-    limits::{KEY_BYTES_MAX, REDIS_VALUE_BYTES_MAX, VALUE_BYTES_MAX, is_reserved_key},
+    limits::{KEY_BYTES_MAX, REDIS_VALUE_BYTES_MAX, RUN_KEY_PREFIX, VALUE_BYTES_MAX},
 };
 
 use super::{
@@ -31,10 +31,11 @@ use crate::{
 /// their keys, and may name [`crate::KEYS_MAX`] of them.
 pub(super) const KEY_NS: u64 = 1_000;
 
-/// Whether the store can hold a key. Any other key is missing for reads and deletions, and belongs to no shard.
+/// Whether a client can have a key. Any other key is missing for reads and deletions, and belongs to no shard. The keys
+/// of durable functions and the reserved keys follow those of clients.
 #[inline]
 pub fn can_exist(key: &[u8]) -> bool {
-    (1..=KEY_BYTES_MAX).contains(&key.len()) && !is_reserved_key(key)
+    (1..=KEY_BYTES_MAX).contains(&key.len()) && key < RUN_KEY_PREFIX.as_slice()
 }
 
 /// An existing key.

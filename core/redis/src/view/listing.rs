@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, ops::Bound};
 
 use bytes::Bytes;
 use keyspace::prefix_range;
-use types::limits::RESERVED_KEY_PREFIX;
+use types::limits::{RESERVED_KEY_PREFIX, RUN_KEY_PREFIX};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -39,9 +39,18 @@ impl<'a> View<'a> {
     pub(crate) fn key_count(&mut self) -> Result<u64, Failure> {
         let Context { rows, group, .. } = self.only_shard(b"")?;
         self.charge_items(self.keys.len() as u64)?;
+        // The shard's number includes the keys of durable functions.
+        let mut hidden = 0_u64;
+        let scanned = rows.scan_meta(group, &RUN_KEY_PREFIX, Some(&RESERVED_KEY_PREFIX), &mut |_, _| {
+            hidden += 1;
+            self.spend(KEY_NS);
+            self.check().is_ok()
+        });
+        self.stored(scanned)?;
+        self.check()?;
         let count = |wanted: fn(&&KeySlot) -> bool| self.keys.values().filter(wanted).count() as u64;
         let with_loaded = rows.state(group).keys + count(|slot| slot.now.is_some());
-        Ok(with_loaded.saturating_sub(count(|slot| slot.existed())))
+        Ok(with_loaded.saturating_sub(hidden + count(|slot| slot.existed())))
     }
 
     /// The keys of the keyspace that match a pattern, in order.
@@ -188,8 +197,8 @@ impl<'a> View<'a> {
     }
 }
 
-/// The end of the clients' keys with a prefix.
+/// The end of the clients' keys with a prefix. The keys of durable functions follow all of them.
 fn end_of(prefix: &[u8]) -> Vec<u8> {
-    let end = prefix_range(prefix).end.filter(|end| end.as_slice() < RESERVED_KEY_PREFIX.as_slice());
-    end.unwrap_or_else(|| RESERVED_KEY_PREFIX.to_vec())
+    let end = prefix_range(prefix).end.filter(|end| end.as_slice() < RUN_KEY_PREFIX.as_slice());
+    end.unwrap_or_else(|| RUN_KEY_PREFIX.to_vec())
 }
