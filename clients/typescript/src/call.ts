@@ -69,7 +69,7 @@ export class Call<T> {
 
   run(scope: Scope, deadline: number): Promise<Reply<T>> {
     const { ack } = this.options;
-    const needsKey = !this.#isRepeatable && ack !== 'none' && ack !== 'leader';
+    const needsKey = !this.#isRepeatable && !this.request.isKeyless && ack !== 'none' && ack !== 'leader';
     return needsKey && performance.now() >= (this.transport.leaderlessUntil.get(this.origin.keyspace) ?? 0)
       ? this.#withAutomaticKey(scope, deadline)
       : this.#repeat(scope, deadline);

@@ -4,7 +4,7 @@ import type { Receipt } from './receipt.js';
 
 export type Applied = 'not_applied' | 'applied' | 'unknown';
 
-/** A node explains each code at `/errors/CODE`. The client adds `CANCELLED` and `PROVISIONAL`. */
+/** A node explains each code at `/errors/CODE`. The client adds `CANCELLED`, `PROVISIONAL` and the codes of runs. */
 export type Code =
   | 'CANCELLED'
   | 'COMPACTED'
@@ -26,6 +26,8 @@ export type Code =
   | 'PROTECTED'
   | 'PROVISIONAL'
   | 'QUOTA_EXCEEDED'
+  | 'RUN_CANCELLED'
+  | 'RUN_FAILED'
   | 'STREAM_NOT_FOUND'
   | 'TOO_STALE'
   | 'UNAUTHENTICATED'

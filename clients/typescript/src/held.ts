@@ -61,6 +61,7 @@ export class HeldJob extends Attempt {
   /** Ends when the lease is lost, or no longer needed. */
   readonly #lease = new Scope();
   readonly #timeLimit = new Scope();
+  #restartedAt = -Infinity;
 
   /** The lease has begun at `takenAt` or later. */
   constructor(
@@ -71,6 +72,18 @@ export class HeldJob extends Attempt {
     super(holder.member);
     this.job = new Job(wire, this);
     void this.#keepLease(takenAt);
+  }
+
+  override get isSignalled(): boolean {
+    return this.holder.isSignalled;
+  }
+
+  override report(error: unknown, job?: Job): void {
+    this.holder.report(error, job);
+  }
+
+  override restartLimit(): void {
+    this.#restartedAt = performance.now();
   }
 
   override async send(job: Job, result: JobResult, options: CallOptions = {}): Promise<Effect> {
@@ -163,7 +176,9 @@ export class HeldJob extends Attempt {
 
   async #limitTime(onStuck: () => void): Promise<void> {
     const { timeLimitMs, graceMs } = this.holder.settings;
-    if (!(await sleep(timeLimitMs, this.#timeLimit))) return;
+    for (let leftMs = timeLimitMs; leftMs > 0; leftMs = this.#restartedAt + timeLimitMs - performance.now()) {
+      if (!(await sleep(leftMs, this.#timeLimit))) return;
+    }
     const detail = `${describe(this.job)} has exceeded its time limit of ${timeLimitMs} ms`;
     const error = notApplied('DEADLINE_EXCEEDED', detail, 'make the handler faster, or raise timeLimitMs');
     this.#conclude(this.isFinishing ? { action: 'snooze', delayMs: SNOOZE_MS } : { action: 'fail', error: detail });

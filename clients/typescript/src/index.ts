@@ -13,6 +13,13 @@ export type {
   ScheduleStored,
   ScheduleTimes,
 } from './delayed.js';
+export type {
+  DurableFunction,
+  FunctionOptions,
+  FunctionWorker,
+  FunctionWorkerOptions,
+  RunListOptions,
+} from './durable.js';
 export type { Election, Leader, Leadership } from './election.js';
 export { type Bytes, type Integer, toBytes } from './encoding.js';
 export { type Applied, type Code, hasCode, isTemporary, type Problem, QuorateError } from './errors.js';
@@ -53,8 +60,27 @@ export type { Lock, LockOptions } from './lock.js';
 export type { Mirror, MirrorOptions } from './mirror.js';
 export type { Guarantee, Receipt } from './receipt.js';
 export type { Due, NewRecord, RecordContent, RecordPosition, StreamRecord } from './records.js';
+export type { Child, FunctionBody, Run, Step, StepOptions } from './replay.js';
 export type { CallOptions, ConditionalOptions, ReadOptions, WriteOptions } from './request.js';
 export type { RangeOptions, Transaction } from './run.js';
+export {
+  Cancelled,
+  type FunctionInfo,
+  type FunctionName,
+  type NewRun,
+  Reject,
+  RunCancelled,
+  type RunChanged,
+  type RunDetails,
+  RunFailed,
+  type RunKey,
+  type RunName,
+  type RunState,
+  type RunStatus,
+  type RunStep,
+  StepFailed,
+  WaitTimeout,
+} from './runs.js';
 export type { Session } from './session.js';
 export type { Appended, RecordOptions, RecordPage, Stream, StreamInfo } from './stream.js';
 export type { OpenTelemetry } from './trace.js';

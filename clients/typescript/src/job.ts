@@ -23,6 +23,9 @@ import {
   work,
 } from './work.js';
 
+/** The method by which a function's worker reaches the state of its job. */
+export const ATTEMPT = Symbol('quorate.attempt');
+
 /** The state of one attempt, which a job shares with its worker. */
 export class Attempt {
   /** Ends when the handler should stop. */
@@ -37,6 +40,17 @@ export class Attempt {
   isFinishing = false;
 
   constructor(readonly member: Member) {}
+
+  /** Whether a signal has stopped the job's worker. */
+  get isSignalled(): boolean {
+    return false;
+  }
+
+  /** Passes an error to the worker's `onError`. */
+  report(_error: unknown, _job?: Job): void {}
+
+  /** Begins the worker's time limit anew. */
+  restartLimit(): void {}
 
   /** Notes a call that ends the attempt. A worker waits for it, also if the handler does not. */
   track<T>(call: Promise<T>): Promise<T> {
@@ -159,6 +173,10 @@ export class Job implements StreamRecord, JobToken {
   /** Restarts the lease. A worker does that by itself. */
   async renew(options?: CallOptions): Promise<void> {
     if ((await this.#state.send(this, { action: 'renew' }, options)) !== 'applied') throw fenced(this);
+  }
+
+  [ATTEMPT](): Attempt {
+    return this.#state;
   }
 
   [ENTRUST](): void {

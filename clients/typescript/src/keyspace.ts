@@ -2,6 +2,7 @@
 
 import type { Channel } from './channel.js';
 import { Consumer, type ConsumerOptions } from './consumer.js';
+import { DurableFunction, type FunctionOptions, listFunctions } from './durable.js';
 import { Election } from './election.js';
 import {
   type Bytes,
@@ -22,12 +23,21 @@ import { getMany } from './many.js';
 import { Mirror, type MirrorOptions } from './mirror.js';
 import { checkOptions, EXPIRY_OPTIONS, encodeExpiry, READ_OPTIONS } from './options.js';
 import type { Receipt } from './receipt.js';
-import { type ConditionalOptions, condition, printable, type ReadOptions, type WriteOptions } from './request.js';
+import type { FunctionBody } from './replay.js';
+import {
+  type CallOptions,
+  type ConditionalOptions,
+  condition,
+  printable,
+  type ReadOptions,
+  type WriteOptions,
+} from './request.js';
 import { PAGE_KEYS, type Transaction } from './run.js';
+import type { FunctionInfo } from './runs.js';
 import { countdown } from './scope.js';
 import { Stream } from './stream.js';
 import { type Transacted, transact } from './transact.js';
-import { FunctionCall, type TransactionOptions } from './transaction.js';
+import { type Committer, FunctionCall, type TransactionOptions } from './transaction.js';
 import type { Branches, Expiry } from './txn.js';
 import { Counter, MapValue, SetValue, Siblings, SortedSet } from './values.js';
 import { Watch, type WatchOptions } from './watch.js';
@@ -211,11 +221,15 @@ export class Keyspace {
    * Runs a function, and commits its writes if none of its reads has changed. After a conflict the function runs again,
    * so it must have no other effects. It never runs again after an unknown outcome.
    */
-  async transaction<T>(body: (tx: Transaction) => T | Promise<T>, options: TransactionOptions = {}): Promise<T> {
+  transaction<T>(body: (tx: Transaction) => T | Promise<T>, options: TransactionOptions = {}): Promise<T> {
+    return this.#transaction(body, options);
+  }
+
+  async #transaction<T>(body: (tx: Transaction) => T | Promise<T>, options: TransactionOptions, commit?: Committer) {
     const { turns } = this.#channel.transport;
     const keyspaceOf = (channel: Channel) => new Keyspace(channel);
     try {
-      return await new FunctionCall(keyspaceOf, this.#channel, turns.enter(this.name), body, options).result();
+      return await new FunctionCall(keyspaceOf, this.#channel, turns.enter(this.name), body, options, commit).result();
     } finally {
       turns.leave(this.name);
     }
@@ -314,5 +328,20 @@ export class Keyspace {
   /** Iterates over the groups of all kinds, by name. */
   groups(options?: ReadOptions): AsyncGenerator<GroupSummary, void> {
     return listGroups(this.#channel, options);
+  }
+
+  /** Returns a durable function, and sends no request. Only a worker needs its code. */
+  function<Input = unknown, Result = unknown>(
+    name: string,
+    body?: FunctionBody<Input, Result>,
+    options?: FunctionOptions,
+  ): DurableFunction<Input, Result> {
+    const home = { channel: this.#channel, transaction: this.#transaction.bind(this) };
+    return new DurableFunction(home, name, body, options);
+  }
+
+  /** Returns the durable functions with the numbers of their runs, by name. */
+  functions(options?: CallOptions): Promise<FunctionInfo[]> {
+    return listFunctions(this.#channel, options);
   }
 }

@@ -39,6 +39,8 @@ export interface Request {
   path: string;
   /** A `write` is safe to repeat only under an idempotency key. An `idempotent` write needs no key. */
   kind: 'read' | 'write' | 'idempotent';
+  /** Whether a `write` gets no automatic key, and so is not repeated after a lost response. */
+  isKeyless?: boolean;
   query?: Query;
   headers?: Record<string, string | undefined>;
   body?: Uint8Array | string;

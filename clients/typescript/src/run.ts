@@ -12,6 +12,7 @@ import { checkArray, checkOptions, checkSurplus, EXPIRY_OPTIONS, type Expiry, en
 import type { Receipt } from './receipt.js';
 import type { Due, NewRecord } from './records.js';
 import type { ReadOptions } from './request.js';
+import { type FunctionName, functionName, type RunKey } from './runs.js';
 import { transact } from './transact.js';
 import { contains, type Footprint, type Span } from './turns.js';
 import * as txn from './txn.js';
@@ -54,6 +55,8 @@ export interface Transaction {
   putSchedule(stream: string, name: string, record: NewRecord | Bytes, times: ScheduleTimes): void;
   /** Removes a schedule, if it exists. */
   deleteSchedule(stream: string, name: string): void;
+  /** Starts a run of a durable function, unless a run with this ID exists. */
+  start<I>(target: FunctionName<I> | string, id: string, input?: NoInfer<I>, options?: RunKey): void;
   /** Commits the records with the writes. The call fails with `CONFLICT` if the group's offset has moved. */
   commitDelivery(consumer: Consumer, delivery: Delivery): void;
   /** Finishes the job with the writes. The call fails with `FENCED` if the job is finished, or has another worker. */
@@ -215,6 +218,11 @@ export class Run implements Transaction {
   deleteSchedule(stream: string, name: string): void {
     this.#requireOpen();
     this.#streamOperations.push(txn.deleteSchedule(stream, name));
+  }
+
+  start<I>(target: FunctionName<I> | string, id: string, input?: I, options?: RunKey): void {
+    this.#requireOpen();
+    this.#streamOperations.push(txn.start(functionName(target, this.keyspace.name), id, input, options));
   }
 
   commitDelivery(consumer: Consumer, delivery: Delivery): void {

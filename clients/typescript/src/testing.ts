@@ -1,4 +1,4 @@
-// A throw-away node for the tests of an application, and helpers for its jobs.
+// A throw-away node for the tests of an application, and helpers for its jobs and durable functions.
 
 import { spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -7,12 +7,14 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { stripVTControlCharacters } from 'node:util';
 import { Client, type Contract } from './client.js';
+import { type FunctionWorker, SERVE } from './durable.js';
 import { randomHex } from './encoding.js';
 import { invalid, notApplied } from './errors.js';
 import type { Group } from './group.js';
 import type { Job } from './job.js';
 import type { Keyspace } from './keyspace.js';
 import { decodeProblem } from './request.js';
+import { QUEUE_PREFIX, WAIT_MS_MAX } from './runs.js';
 import { sleep } from './scope.js';
 import type { Handler, Worker, WorkerOptions } from './worker.js';
 
@@ -22,7 +24,8 @@ const LOOK_MS = 20;
 const ENDLESS_BACKOFF_MS = 24 * 3_600_000;
 const LOG_CHARACTERS_MAX = 4000;
 
-type Work = [Worker, Handler, WorkerOptions?];
+type Prepared = [Worker, Handler, WorkerOptions?] | FunctionWorker;
+type Work = Prepared | { worker(): FunctionWorker };
 
 export interface TestServer {
   readonly endpoint: string;
@@ -32,15 +35,17 @@ export interface TestServer {
   /**
    * Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other. Returns
    * the errors of the jobs, but throws a handler's failed assertion. A failed job waits for `skipWaits`, whatever its
-   * backoff.
+   * backoff. A durable function, or its worker, needs no handler.
    */
   runUntilIdle(...works: Work[]): Promise<unknown[]>;
   /**
    * Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
    * ready. Schedules keep their times: `runSchedule` appends their records. The call also closes the keys' breakers, but
-   * their pauses and limits stay.
+   * their pauses and limits stay. It ends the sleeps and timeouts of runs too, and counts them.
    */
   skipWaits(keyspace: Keyspace): Promise<number>;
+  /** Brings the end of each sleep, timeout and backoff of all runs nearer. Returns the number of these waits. */
+  advanceTime(keyspace: Keyspace, ms: number): Promise<number>;
   /** Stops the node, and removes its data. */
   close(): Promise<void>;
 }
@@ -91,14 +96,20 @@ export async function startServer(binary = process.env.QUORATE_BINARY || 'quorat
         await client.deleteKeyspace(keyspace.name);
       }
     },
-    async runUntilIdle(...works) {
-      if (works.every(([worker]) => worker.endpoints.every((each) => each === endpoint))) return runUntilIdle(works);
+    async runUntilIdle(...given) {
+      const works = given.map((work) => ('worker' in work ? work.worker() : work));
+      const workers = works.map((work) => (Array.isArray(work) ? work[0] : work));
+      if (workers.every((worker) => worker.endpoints.every((each) => each === endpoint))) return runUntilIdle(works);
       throw invalid("the worker's client is not for this test server", "create the worker from the test's keyspace");
     },
     async skipWaits({ name }) {
       // The given client could be that of a production cluster.
-      const keyspace = client.keyspace(name);
-      return (await skipDelays(keyspace, await streamNames(endpoint, name))) + (await skipBackoffs(keyspace));
+      const [keyspace, streams] = [client.keyspace(name), await streamNames(endpoint, name)];
+      const moved = await advanceTime(keyspace, streams, WAIT_MS_MAX);
+      return moved + (await skipDelays(keyspace, streams)) + (await skipBackoffs(keyspace));
+    },
+    async advanceTime({ name }, ms) {
+      return advanceTime(client.keyspace(name), await streamNames(endpoint, name), ms);
     },
     close() {
       client.close();
@@ -107,21 +118,27 @@ export async function startServer(binary = process.env.QUORATE_BINARY || 'quorat
   };
 }
 
-async function runUntilIdle(works: Work[]): Promise<unknown[]> {
+async function runUntilIdle(works: Prepared[]): Promise<unknown[]> {
   const errors: unknown[] = [];
   for (let hasWorked = true; hasWorked;) {
     hasWorked = false;
-    for (const [worker, handler, options] of works) {
-      const handle = (job: Job) => {
-        hasWorked = true;
-        return handler(job);
-      };
+    for (const work of works) {
+      const options = Array.isArray(work) ? work[2] : undefined;
       const onError = (error: unknown, job?: Job) => {
         if (job) errors.push(error);
         options?.onError?.(error, job);
       };
       const backoff = () => ENDLESS_BACKOFF_MS;
-      await worker.run(handle, { ...options, onError, backoff, signals: false, untilIdle: true });
+      const observed = { ...options, onError, backoff, signals: false, untilIdle: true };
+      if (Array.isArray(work)) {
+        const [worker, handler] = work;
+        await worker.run((job) => {
+          hasWorked = true;
+          return handler(job);
+        }, observed);
+      } else if ((await work[SERVE](observed)) > 0) {
+        hasWorked = true;
+      }
       for (const error of errors) if (isAssertion(error)) throw error;
     }
   }
@@ -142,12 +159,24 @@ async function streamNames(endpoint: string, name: string, after = ''): Promise<
   return [...streams.map((stream) => stream.name), ...(next ? await streamNames(endpoint, name, next) : [])];
 }
 
+async function advanceTime(keyspace: Keyspace, streams: string[], ms: number): Promise<number> {
+  let count = 0;
+  for (const queue of streams.filter(isQueue))
+    count += await keyspace.function(queue.slice(QUEUE_PREFIX.length)).advanceTime(ms);
+  return count;
+}
+
+/** The waits in a function's queue belong to runs, which `advanceTime` counts. */
+function isQueue(stream: string): boolean {
+  return stream.startsWith(QUEUE_PREFIX);
+}
+
 async function skipDelays(keyspace: Keyspace, streams: string[]): Promise<number> {
   const signal = AbortSignal.timeout(START_MS_MAX);
   let count = 0;
   for (const stream of streams.map((name) => keyspace.stream(name))) {
     for (const { id } of await Array.fromAsync(stream.delayed())) {
-      if ((await stream.moveDelayed(id, { delayMs: 0 })).found) count++;
+      if ((await stream.moveDelayed(id, { delayMs: 0 })).found && !isQueue(stream.name)) count++;
       // The leader appends a named record in a step of its own.
       while (await stream.getDelayed(id, { signal })) await sleep(LOOK_MS);
     }
@@ -173,7 +202,7 @@ async function skipBackoffs(keyspace: Keyspace): Promise<number> {
       for (const { next } of pages) if (next) pages.push(await group.jobs(stream, 'retrying', { after: next }));
       for (const job of pages.flatMap(({ jobs }) => jobs)) {
         await group.runJob(job);
-        count++;
+        if (!isQueue(stream)) count++;
       }
     }
   }

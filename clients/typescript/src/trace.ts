@@ -70,6 +70,10 @@ function headersOfKey(key: string): string[] {
   return [parent, state.join('.')].filter(Boolean);
 }
 
+export function presentParent(api: OpenTelemetry | undefined): string | undefined {
+  return api && presentHeaders(api)[0];
+}
+
 /** Returns the current span's `traceparent`, and the leading entries of its `tracestate`, if any. */
 function presentHeaders({ context, trace }: OpenTelemetry): string[] {
   const span = trace.getSpanContext(context.active());
@@ -80,10 +84,10 @@ function presentHeaders({ context, trace }: OpenTelemetry): string[] {
 }
 
 type WireRecord = { headers?: { name_base64?: string; value?: string }[] };
-type Part = { append?: WireRecord; put_delayed?: Part; record?: WireRecord };
+type Part = { append?: WireRecord; put_delayed?: Part; record?: WireRecord; start?: { run: { traceparent?: string } } };
 type Document = Part & { records?: WireRecord[]; then?: Part[]; else?: Part[] };
 
-/** Returns undefined if no record lacks the header. */
+/** Returns undefined if no record or started run lacks the header. */
 function withHeaders(body: Request['body'], values: string[]): string | undefined {
   if (typeof body !== 'string') return undefined;
   // Numbers keep their text, since an offset may exceed a double.
@@ -98,7 +102,9 @@ function withHeaders(body: Request['body'], values: string[]): string | undefine
     ({ headers }) => !headers?.some((header) => header.name_base64 === names[0]),
   );
   for (const record of lacking) record.headers = [...(record.headers ?? []), ...added];
-  return lacking.length > 0 ? JSON.stringify(document) : undefined;
+  const runs = parts.flatMap((part) => part.start?.run ?? []);
+  for (const run of runs) run.traceparent ??= values[0];
+  return lacking.length + runs.length > 0 ? JSON.stringify(document) : undefined;
 }
 
 /** Runs a handler in a span, which is a child of the producer's span and links to it, or else begins a trace. */
@@ -118,10 +124,26 @@ export function inJobSpan(api: OpenTelemetry | undefined, job: Job, handler: (jo
     'quorate.attempt': job.attempt,
   };
   const options = { kind: CONSUMER, attributes, root: !found, links: found ? [{ context: producer }] : [] };
-  const span = api.trace.getTracer('quorate').startSpan(`process ${job.stream}`, options, parent);
+  return inSpan(api, `process ${job.stream}`, options, parent, () => handler(job));
+}
+
+/** Runs an attempt of a step in a span, which is a child of its wakeup's span. */
+export function inStepSpan<T>(
+  api: OpenTelemetry | undefined,
+  name: string,
+  id: string,
+  attempt: number,
+  code: () => Promise<T>,
+): Promise<T> {
+  const attributes = { 'quorate.run.id': id, 'quorate.attempt': attempt };
+  return api ? (inSpan(api, `step ${name}`, { attributes }, api.context.active(), code) as Promise<T>) : code();
+}
+
+function inSpan(api: OpenTelemetry, name: string, options: object, parent: object, code: () => unknown): unknown {
+  const span = api.trace.getTracer('quorate').startSpan(name, options, parent);
   return api.context.with(api.trace.setSpan(parent, span), async () => {
     try {
-      return await handler(job);
+      return await code();
     } catch (error) {
       span.setStatus({ code: ERROR, message: errorText(error) });
       throw error;

@@ -25,6 +25,8 @@ export interface OperationResult {
   appended?: RecordPosition;
   /** Whether the operation's delayed record or schedule existed before. */
   found?: boolean;
+  /** After a start, false if a run with its ID existed. */
+  created?: boolean;
   nested?: BranchResult;
 }
 
@@ -60,6 +62,7 @@ interface WireResult {
   cancel_delayed?: { found: boolean };
   put_schedule?: { found: boolean };
   delete_schedule?: { found: boolean };
+  start?: { created: boolean };
   txn?: WireBranch;
 }
 
@@ -125,6 +128,7 @@ function decodeResult(wire: WireResult): OperationResult {
   const delayed =
     wire.put_delayed ?? wire.move_delayed ?? wire.cancel_delayed ?? wire.put_schedule ?? wire.delete_schedule;
   if (delayed) result.found = delayed.found;
+  if (wire.start) result.created = wire.start.created;
   if (wire.txn) result.nested = decodeBranch(wire.txn);
   return result;
 }

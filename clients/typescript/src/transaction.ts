@@ -32,6 +32,9 @@ export interface TransactionOptions extends CallOptions {
   ack?: WriteOptions['ack'];
 }
 
+/** Sends a commit in another way, and returns whether its compares held. */
+export type Committer = (branches: txn.Branches) => Promise<boolean>;
+
 /** One call of `Keyspace.transaction`. */
 export class FunctionCall<T> {
   readonly #channel: Channel;
@@ -49,6 +52,7 @@ export class FunctionCall<T> {
     private readonly turns: Turns,
     private readonly body: (tx: Transaction) => T | Promise<T>,
     options: TransactionOptions,
+    private readonly committer?: Committer,
   ) {
     checkOptions(options, [...WRITE_OPTIONS, 'retryMs']);
     const { retryMs = 30_000, signal, idempotencyKey, ack } = options;
@@ -103,7 +107,7 @@ export class FunctionCall<T> {
   async #finish(run: Run): Promise<'done' | 'conflict' | 'busy'> {
     if (run.pendingReads > 0) throw invalid("the transaction's function returned during a read", 'await every read');
     const [when, then] = [[...run.guards, ...run.offsetGuards], run.operations];
-    if (then.length === 0 && !this.#writing.idempotencyKey)
+    if (then.length === 0 && !this.#writing.idempotencyKey && !this.committer)
       return (await this.#isConsistent(run)) ? 'done' : 'conflict';
     if (this.#turn) {
       this.turns.update(this.#turn, run.footprint);
@@ -111,7 +115,7 @@ export class FunctionCall<T> {
       this.#turn = this.turns.tryTake(run.footprint);
       if (!this.#turn) return 'busy';
     }
-    if (await this.#commit(this.#request({ when, then }))) return 'done';
+    if (await (this.committer?.({ when, then }) ?? this.#commit(this.#request({ when, then })))) return 'done';
     if (run.offsetGuards.length === 0 || (await this.#holds(run.offsetGuards))) return 'conflict';
     throw notApplied('CONFLICT', "the group's offset has moved since the delivery", 'poll again');
   }

@@ -4,6 +4,7 @@ import { encodeMove, encodePut, encodeSchedule, type IfWaiting, type ScheduleTim
 import { type Bytes, exact, type Integer, toBase64 } from './encoding.js';
 import { checkOptions, checkSurplus, EXPIRY_OPTIONS, type Expiry, encodeExpiry } from './options.js';
 import { type Due, encodeRecord, type NewRecord } from './records.js';
+import { encodeRun, type FunctionName, functionName, type RunKey } from './runs.js';
 import { encodeBranches } from './transact.js';
 import { ENTRUST, type JobToken } from './work.js';
 
@@ -136,6 +137,17 @@ export function putSchedule(stream: string, name: string, record: NewRecord | By
 /** Removes a schedule. A missing schedule is no error. */
 export function deleteSchedule(stream: string, name: string): Operation {
   return { operation: { delete_schedule: { stream, name } } };
+}
+
+/** Starts a run of a durable function, unless a run with this ID exists. */
+export function start<I>(
+  target: FunctionName<I> | string,
+  id: string,
+  input?: NoInfer<I>,
+  options?: RunKey,
+): Operation {
+  checkOptions(options, ['key']);
+  return { operation: { start: { function: functionName(target), run: encodeRun({ id, input, ...options }) } } };
 }
 
 /** Commits the offset of a group's next record. It fails if the stream was created again since `streamId` was read. */

@@ -201,7 +201,7 @@ export function snoozeScope(scope: unknown): JobResult['scope'] {
 }
 
 /** Returns the part of a thrown value's text that a job keeps, as valid Unicode. */
-export function errorText(error: unknown): string {
+export function errorText(error: unknown, bytesMax = ERROR_BYTES_MAX): string {
   let text = 'an error without a text';
   try {
     const isPlain = typeof error === 'object' && error?.toString === Object.prototype.toString;
@@ -209,6 +209,6 @@ export function errorText(error: unknown): string {
   } catch {
     // A program can throw any value.
   }
-  const bytes = new Uint8Array(ERROR_BYTES_MAX);
+  const bytes = new Uint8Array(bytesMax);
   return new TextDecoder().decode(bytes.subarray(0, new TextEncoder().encodeInto(text, bytes).written));
 }

@@ -81,7 +81,7 @@ export class Worker {
   }
 }
 
-function settingsOf(options: WorkerOptions): Settings {
+export function settingsOf(options: WorkerOptions): Settings {
   checkOptions(options, [
     'concurrency',
     'leaseMs',
