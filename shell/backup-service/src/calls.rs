@@ -23,9 +23,9 @@ pub(crate) fn need_of(keyspace: &str) -> Need<'static> {
 }
 
 impl ServerCalls {
-    /// Wraps a caller's handle.
+    /// Wraps a caller's handle. A keyspace with runs is not empty, so the calls see their keys too.
     pub fn new(node: NodeHandle) -> ServerCalls {
-        ServerCalls { node, started: Instant::now() }
+        ServerCalls { node: node.with_run_keys(), started: Instant::now() }
     }
 
     /// See [`Target::new`].

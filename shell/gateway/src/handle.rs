@@ -33,6 +33,7 @@ use crate::{
     ledger::{CountedRead, Ledger, LedgerReport},
     member::Member,
     observe::{Observation, Recorders},
+    run_keys,
     top::{Load, Scans},
     traffic::{CountedRequest, TrafficCounters},
 };
@@ -136,6 +137,8 @@ pub struct NodeHandle {
     is_charged: bool,
     /// The API under which the server's own requests are observed.
     serves: Option<Api>,
+    /// Whether requests reach the keys of durable functions.
+    has_run_keys: bool,
 }
 
 impl Deref for NodeHandle {
@@ -154,6 +157,7 @@ impl NodeHandle {
             is_paced: true,
             is_charged: true,
             serves: None,
+            has_run_keys: false,
         }
     }
 
@@ -194,6 +198,12 @@ impl NodeHandle {
     /// requests do not count again for the user's `requests_per_s`.
     pub fn charged_by_call(self) -> NodeHandle {
         NodeHandle { is_charged: false, ..self }
+    }
+
+    /// A handle whose requests reach the keys of durable functions. A user's transaction must first be
+    /// [confined](run_keys::confine_txn).
+    pub fn with_run_keys(&self) -> NodeHandle {
+        NodeHandle { has_run_keys: true, ..self.clone() }
     }
 
     /// A handle whose requests need these permissions instead of their own, and whose lists are not filtered.
@@ -460,6 +470,10 @@ impl NodeHandle {
         observation: &mut Observation<'_>,
     ) -> Result<QueueKey, Problem> {
         observation.traffic = self.count(request);
+        // During an upgrade, a retry through an old node must have the same fingerprint.
+        if !self.has_run_keys && self.cluster_version().has(Feature::Runs) {
+            run_keys::confine(&mut request.op)?;
+        }
         self.pass.claim_key(request, &mut observation.deadline)?;
         self.pass.claim_lease(request);
         let key = self.caller().queue_key(&request.keyspace);

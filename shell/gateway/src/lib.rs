@@ -39,6 +39,7 @@ mod placer;
 pub mod receipt_json;
 pub mod rejected_body;
 mod replicas;
+pub mod run_keys;
 pub mod seldom;
 pub mod sites;
 pub mod slow;

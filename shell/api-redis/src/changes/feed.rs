@@ -306,6 +306,8 @@ impl Feed {
                 }
                 WatchEvent::Changed(changes) => {
                     let keys = changes.key_events().iter().map(|event| &event.key);
+                    // The watch also has the keys of durable functions.
+                    let keys = keys.filter(|key| redis::can_exist(key));
                     self.table().advance(shard, changes.revision, keys);
                     self.publish(node, shard, changes).await;
                 }

@@ -69,6 +69,10 @@ impl Feed {
             .leader(&self.keyspace, shard)
             .filter(|_| !leadership.was_deposed(self.node_id, &self.keyspace, shard, HANDOVER));
         for Event { name, key } in events {
+            // The keys of durable functions have no events.
+            if !redis::can_exist(&key) {
+                continue;
+            }
             let subject = Subject::Key { keyspace: self.keyspace.clone(), key: Bytes::copy_from_slice(&key) };
             for (letter, kind, suffix, message) in
                 [(b'K', "keyspace", &key, &name), (b'E', "keyevent", &name, &key)]

@@ -1,7 +1,7 @@
 //! Detects the request of a rewind that would empty a protected keyspace.
 
 use keyspace::{
-    KeyRange, Query, QueryAnswer,
+    Query, QueryAnswer,
     rewind::{Rewind, RewindAnswer, RewindQuery},
 };
 use node::{Op, ReplyBody, Request};
@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use types::{Problem, contract::Read};
 
 use super::Pass;
+use crate::run_keys::client_keys;
 
 impl Pass {
     /// Whether a rewind names all keys of a keyspace, and returns their shard to a revision without keys.
@@ -46,7 +47,7 @@ impl Pass {
         deadline: Instant,
     ) -> Result<Option<usize>, Problem> {
         let Rewind { shard, to, restores_deadlines, .. } = *rewind;
-        let (mut range, mut from, mut created) = (KeyRange::default(), None, 0);
+        let (mut range, mut from, mut created) = (client_keys(), None, 0);
         loop {
             let query =
                 RewindQuery::Differences { shard, to, from, range: range.clone(), restores_deadlines };
@@ -73,7 +74,7 @@ impl Pass {
         deadline: Instant,
     ) -> Result<Option<Vec<Vec<u8>>>, Problem> {
         let query = Query::Range {
-            range: KeyRange::default(),
+            range: client_keys(),
             limit: expected as u32 + 1,
             keys_only: true,
             descending: false,

@@ -18,6 +18,7 @@ use node::{WatchEvent, WatchRequest};
 use types::Problem;
 
 use super::{PROOF_WAIT, Pass, needs::span_of};
+use crate::run_keys;
 
 /// Completes with a watch's token when the watch must end.
 type Loss = Abortable<BoxFuture<'static, (u64, Problem)>>;
@@ -44,7 +45,7 @@ impl Pass {
     /// Checks a watch. It reads this node's replica, so it needs no young proof.
     pub(crate) fn permit_watch(
         &self,
-        request: WatchRequest,
+        mut request: WatchRequest,
     ) -> BoxFuture<'_, Result<PermittedWatch, Problem>> {
         Box::pin(async move {
             let own = Need::keys(Action::Read, &request.keyspace, span_of(&request.keys)).into_owned();
@@ -53,6 +54,8 @@ impl Pass {
             self.check_with(self.strictness_of_use(&needs), "watch", &needs).await?;
             self.check_not_system("watch", &request.keyspace)?;
             self.note_use(false, || own.to_string());
+            // A watch can outlast the finalization of an upgrade, so no cluster version decides this.
+            run_keys::confine_watch(&mut request, self.caller.is_server())?;
             Ok(PermittedWatch { pass: self.clone(), request, needs })
         })
     }
