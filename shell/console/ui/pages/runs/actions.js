@@ -76,7 +76,7 @@ export function signalRun(address, awaited, after) {
       const { changed, state } = await post(address, 'signal', { id, name: name.value, value: value.checked() });
       if (changed) return `Sent the signal ${printable(name.value)}.`;
       const isOver = state === 'completed' || state === 'cancelled';
-      throw unchanged(isOver ? `the run is ${state}` : 'the run already has a signal of this name, and keeps its value');
+      throw unchanged(isOver ? `the run is ${state}` : 'the run already has a signal of this name, and keeps it');
     },
     after,
   });
@@ -114,7 +114,7 @@ export function cancelRun(address, after) {
   return change(address, 'cancel', { action: 'Cancel the run', name: address.id, effect, report }, after);
 }
 
-/** The same request resumes a failed run, and wakes an unfinished run. @param {boolean} changed @param {string} state */
+/** One request resumes a failed run, and wakes an unfinished run. @param {boolean} changed @param {string} state */
 const resumed = (changed, state) => (changed ? 'Resumed the run.' : `Queued a wakeup for the run, which is ${state}.`);
 
 /** @param {Address} address @param {() => unknown} after */
@@ -136,7 +136,7 @@ export function deleteRun(address) {
     if (!changed) throw unchanged('the run no longer exists');
     return `Deleted run ${printable(address.id)}.`;
   };
-  const effect = 'The run and its descendants are deleted with their steps and results. Its ID can then start a new run.';
+  const effect = 'The run and its descendants are deleted with their steps and results. Its ID can start a new run.';
   const after = () => go('runs', { ...address, id: null });
   return change(address, 'delete', { action: 'Delete', name: address.id, effect, report }, after);
 }

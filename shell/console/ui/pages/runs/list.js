@@ -6,11 +6,11 @@ import { ago, capital, count } from '../../lib/format.js';
 import { go, href } from '../../lib/router.js';
 import { card, empty, live, pager, table, tabs } from '../../lib/ui.js';
 import { printable } from '../../lib/value.js';
-import { functionUrl, runBadges, STATES, waitText } from './status.js';
+import { errorLine, functionUrl, runBadges, STATES, waitText } from './status.js';
 
 /** @param {import('./status.js').Run} run */
 function remark(run) {
-  if (run.error !== null) return printable(run.error.replace(/\s+/g, ' '), 80);
+  if (run.error !== null) return errorLine(run.error);
   if (run.waits_for !== null) return `waits for ${waitText(run)}`;
   return run.progress === null ? '–' : printable(run.progress, 80);
 }

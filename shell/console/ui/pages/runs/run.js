@@ -8,6 +8,7 @@ import { cancelRun, deleteRun, resumeRun, signalRun, wakeRun } from './actions.j
 import { functionUrl, hasEnded, runBadges, runLink, waitText } from './status.js';
 import { timeline } from './timeline.js';
 
+/** @typedef {import('./status.js').Address} Address */
 /** @typedef {import('./status.js').Run} Run */
 /** @typedef {import('./status.js').Step} Step */
 
@@ -32,7 +33,7 @@ function statusView(keyspace, run) {
   ]);
 }
 
-/** @param {import('./status.js').Address} address @param {Run} run @param {Step[]} steps @param {() => unknown} after */
+/** @param {Address} address @param {Run} run @param {Step[]} steps @param {() => unknown} after */
 function actions(address, run, steps, after) {
   const awaited = steps.find((step) => step.name === run.waits_for && step.kind === 'wait')?.name ?? '';
   const [isOver, hasFailed] = [hasEnded(run), run.state === 'failed'];
@@ -45,7 +46,7 @@ function actions(address, run, steps, after) {
   ];
 }
 
-/** @param {import('../../lib/router.js').Page} page @param {import('./status.js').Address} address */
+/** @param {import('../../lib/router.js').Page} page @param {Address} address */
 export function showRun(page, address) {
   const { keyspace, id } = address;
   const url = `${functionUrl(keyspace, address.function)}/run`;

@@ -40,6 +40,9 @@ export const runBadges = (run) => [
 export const waitText = ({ waits_for: step, due_ms: due }) =>
   step !== null && `${printable(step, Infinity)}${due === null ? '' : `, until ${time(due)}`}`;
 
+/** The beginning of an error, for a table's cell. @param {string} error */
+export const errorLine = (error) => printable(error.replace(/\s+/g, ' '), 80);
+
 /** @param {string} keyspace @param {string} name */
 export const functionUrl = (keyspace, name) => path`/v1/keyspaces/${keyspace}/functions/${name}`;
 

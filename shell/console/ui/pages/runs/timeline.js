@@ -4,7 +4,7 @@ import { h, s } from '../../lib/dom.js';
 import { count, duration, time } from '../../lib/format.js';
 import { empty, facts, table } from '../../lib/ui.js';
 import { errorLines, printable, valueView } from '../../lib/value.js';
-import { hasEnded, runLink, stateBadge, TONES } from './status.js';
+import { errorLine, hasEnded, runLink, stateBadge, TONES } from './status.js';
 
 /** @typedef {import('./status.js').Step} Step */
 
@@ -70,7 +70,7 @@ export function timeline(keyspace, run, steps, pages) {
     { title: axis, class: 'run-bar', cell: bar },
     { title: 'Time', class: 'num', cell: took },
     { title: 'Attempts', class: 'num', cell: (step) => (hasAttempts(step) ? count(step.attempts) : '–') },
-    { title: 'Last error', class: 'mono wrap', cell: (step) => printable(step.error?.replace(/\s+/g, ' ') ?? '–', 60) },
+    { title: 'Last error', class: 'mono wrap', cell: (step) => errorLine(step.error ?? '–') },
   ];
   return [
     table(columns, rows, {
