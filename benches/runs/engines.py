@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -22,6 +23,7 @@ from harness import programs
 from harness.cluster import Cluster, cpu_seconds, wait_until
 from harness.ports import reserve_port
 from harness.shapes import SMALL
+from http_api import client_copies
 
 HERE = Path(__file__).resolve().parent
 PATIENCE_S = 120
@@ -50,6 +52,20 @@ def running(command: list[str], end: int = signal.SIGKILL, **options: Any) -> It
             yield process
         finally:
             process.send_signal(end)
+
+
+def javascript(program: str, folder: str) -> list[str]:
+    # The installation script of Restate's package would report the download to its makers.
+    os.environ["npm_config_ignore_scripts"] = "true"  # noqa: SIM112
+    programs.javascript(str(HERE / "javascript"), f"{folder}/application")
+    return ["node", f"{folder}/application/{program}"]
+
+
+def typescript(folder: str) -> list[str]:
+    command = javascript("with_quorate.js", folder)
+    client_copies.build_typescript(client := client_copies.copy("typescript", folder))
+    shutil.move(client, f"{folder}/application/quorate")
+    return command
 
 
 @contextlib.contextmanager
@@ -112,9 +128,7 @@ def is_healthy(url: str) -> bool:
 
 @contextlib.contextmanager
 def restate(nodes: int, folder: str) -> Iterator[Started]:
-    # The package's installation script would report the download to its makers.
-    os.environ["npm_config_ignore_scripts"] = "true"  # noqa: SIM112
-    command = programs.javascript(str(HERE / "restate"), f"{folder}/application")
+    command = javascript("with_restate.js", folder)
     (binary,) = Path(folder, "application/node_modules/@restatedev").glob("restate-server-*/bin/restate-server")
     peers, admins, ingresses = ([f"127.0.0.1:{reserve_port()}" for _ in range(nodes)] for _ in range(3))
     with contextlib.ExitStack() as stack:
@@ -149,6 +163,7 @@ def restate(nodes: int, folder: str) -> Iterator[Started]:
 def engines_of(binary: str) -> dict[str, Engine]:
     return {
         "quorate-python": partial(quorate, binary, lambda _: [sys.executable, str(HERE / "with_quorate.py")]),
+        "quorate-typescript": partial(quorate, binary, typescript),
         "dbos": partial(dbos, "direct"),
         "dbos-queue": partial(dbos, "queue"),
         "restate": partial(restate, 1),

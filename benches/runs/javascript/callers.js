@@ -8,7 +8,7 @@ export async function serve(call) {
     const results = Array(Number(runs));
     const numbers = results.keys();
     const repeat = async () => {
-      for (const number of numbers) results[number] = await call(name, `${prefix}-${number}`, Number(firstInput) + number);
+      for (const at of numbers) results[at] = await call(name, `${prefix}-${at}`, Number(firstInput) + at);
     };
     await Promise.all(Array.from({ length: Number(callers) }, repeat));
     console.log(JSON.stringify(results));
