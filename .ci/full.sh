@@ -8,7 +8,7 @@ each() {
 }
 
 # The folders of the simulator's scenarios that have required marks.
-folders=(fast degrade streams jobs spread across redis threads topology placement standby)
+folders=(fast degrade streams jobs runs spread across redis threads topology placement standby)
 
 # `simulate FILE_OR_FOLDER SEEDS ARGUMENT...` runs scenarios on the optimized simulator.
 simulate() {

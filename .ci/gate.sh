@@ -177,6 +177,7 @@ step_seeds() {
     target/ci/sim --scenarios verify/sim/scenarios/degrade --seeds 0..30
     target/ci/sim --scenarios verify/sim/scenarios/streams --seeds 0..35
     target/ci/sim --scenarios verify/sim/scenarios/jobs --seeds 0..18
+    target/ci/sim --scenarios verify/sim/scenarios/runs --seeds 0..8
     target/ci/sim --scenarios verify/sim/scenarios/spread --seeds 0..12
     target/ci/sim --scenarios verify/sim/scenarios/across --seeds 0..40
     target/ci/sim --scenarios verify/sim/scenarios/redis --seeds 0..26

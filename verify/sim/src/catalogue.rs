@@ -212,6 +212,14 @@ pub fn search(bug: Planted) -> Search {
         Planted::NewLeaderFiresAgain | Planted::CancelAfterDue | Planted::AppendFreesName => {
             Outcomes("jobs_schedules")
         }
+        Planted::StepIgnoresOwner
+        | Planted::WritesOutsideStep
+        | Planted::OwnerNotCounted
+        | Planted::SecondStartResets
+        | Planted::TimeoutNotStored => Outcomes("runs"),
+        Planted::WaitIgnoresInbox | Planted::TimerNotRenewed | Planted::LostOwnerBlocks => {
+            Breach(Promise::Liveness, "runs")
+        }
         Planted::AgeIgnoresJobs => Outcomes("jobs_weeks"),
         Planted::RestoreDropsDone => Outcomes("jobs_restores"),
         Planted::DecideInLaterTerm
@@ -383,6 +391,7 @@ pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants)
             "jobs",
             "placement",
             "redis",
+            "runs",
             "spread",
             "standby",
             "streams",

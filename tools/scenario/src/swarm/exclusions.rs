@@ -108,6 +108,7 @@ pub const EXCLUSIONS: &[Exclusion] = &[
                 Jobs,
                 FlowControl,
                 Schedules,
+                Runs,
                 RedisList,
                 LargeValues,
                 EarlyWrites,

@@ -78,6 +78,8 @@ features! {
     FlowControl "flow_control" needs Jobs = Shared,
     /// Schedules, and delayed records that transactions cancel or move just when they are due.
     Schedules "schedules" = Shared,
+    /// Durable functions with steps, waits and children, whose workers stall and crash.
+    Runs "runs" = Shared,
     /// Pushes to a Redis list, and Redis commands on the accounts.
     RedisList "redis_list" = Shared,
     /// A Redis string that is too long for a row.

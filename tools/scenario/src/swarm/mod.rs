@@ -37,6 +37,8 @@ impl Swarm {
                 (Feature::LargeValues, _) => density / 5,
                 // Most seeds with jobs should have no keys, since only these check the order by ready time.
                 (Feature::FlowControl, _) => density,
+                // A run takes dozens of requests.
+                (Feature::Runs, _) => density,
                 (Feature::Reshard | Feature::Restore | Feature::Recovery, _) | (_, Class::Shared) => {
                     200 + density
                 }

@@ -280,6 +280,14 @@ families! {
         schedules_fire_once,
         /// A put of a unique job appends nothing while a job of its name waits.
         unique_jobs_wait_once,
+        /// The key that a step of a durable function increments is 1 if the step is recorded, and else absent (`runs.rs`).
+        steps_write_once,
+        /// An ID creates one run, which keeps its input, and keeps its end unless an operator resumes it.
+        ids_start_one_run,
+        /// All replays and reads of a run find the same outcome of a step.
+        replays_see_one_outcome,
+        /// After the faults, every run ends once it has its signals.
+        runs_are_woken,
         /// After recovery, all replicas return the same bytes for a partition.
         segments_agree,
         /// A read finds a damaged block only if the disk has lost or changed synced bytes.

@@ -26,6 +26,7 @@ pub(crate) mod read_leases;
 pub(crate) mod receipts;
 pub(crate) mod redis;
 pub(crate) mod rescue;
+pub(crate) mod runs;
 pub(crate) mod schedules;
 pub(crate) mod sleep;
 pub(crate) mod standby;

@@ -126,6 +126,20 @@ fn bugs_of_schedules_are_caught() {
 }
 
 #[test]
+fn bugs_of_durable_functions_are_caught() {
+    are_caught(&[
+        (Planted::StepIgnoresOwner, "steps_write_once"),
+        (Planted::WritesOutsideStep, "steps_write_once"),
+        (Planted::OwnerNotCounted, "steps_write_once"),
+        (Planted::SecondStartResets, "ids_start_one_run"),
+        (Planted::WaitIgnoresInbox, "runs_are_woken"),
+        (Planted::TimerNotRenewed, "runs_are_woken"),
+        (Planted::LostOwnerBlocks, "runs_are_woken"),
+        (Planted::TimeoutNotStored, "replays_see_one_outcome"),
+    ]);
+}
+
+#[test]
 fn a_gap_in_the_scrub_is_caught() {
     are_caught(&[(Planted::ScrubSkipsLastBlock, "cold_damage_is_repaired")]);
 }

@@ -18,6 +18,7 @@ mod reshard;
 mod restore;
 mod returning;
 mod rewind;
+mod runs;
 mod schedules;
 mod server;
 mod transfer;
@@ -235,6 +236,7 @@ impl World {
         self.spawn_feature(Feature::Streams, 0, consumer::run);
         self.spawn_job_clients();
         self.spawn_schedule_clients();
+        self.spawn_run_clients();
         if returning::is_present(&self.plan) {
             self.spawn_customer("returning", returning::run);
         }
