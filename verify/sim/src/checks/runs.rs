@@ -97,7 +97,7 @@ impl RunChecker<'_> {
 
     /// Checks that an ended run still has each outcome that a response has shown.
     pub fn check_steps(&self, run: &EndedRun) -> Result<(), Violation> {
-        let is_lost = |sighting: &Sighting| matches!(sighting, Sighting::Step(name, _) if !run.steps.contains_key(name));
+        let is_lost = |it: &Sighting| matches!(it, Sighting::Step(name, _) if !run.steps.contains_key(name));
         self.lasting().find(|(sighting, _)| is_lost(sighting)).map_or(Ok(()), |(lost, _)| {
             Err(Violation::safety("replays_see_one_outcome", self.describe(&format!("has lost {lost:?}"))))
         })

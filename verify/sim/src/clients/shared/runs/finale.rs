@@ -1,4 +1,5 @@
-//! `runs_are_woken`: after the faults, every run gets its signals and a worker, and must end. Then the history is checked.
+//! `runs_are_woken`: after the faults, every run gets its signals and a worker, and must end. Then the history
+//! is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use crate::{
     world::failure::Violation,
 };
 
-/// Rounds without a failed request after which a run is stuck. They take at least 14 s, which is thrice the waits of any run.
+/// Rounds without a failed request after which a run is stuck. They take about 14 s, which is thrice the
+/// waits of any run.
 const ROUNDS_MAX: u32 = 200;
 /// The retention of ended runs, which no world reaches with right clocks.
 const RETENTION_S: u64 = 7 * 86_400;
@@ -34,7 +36,7 @@ pub(super) async fn run(client: &Customer, runs: &Runs) {
     let mut progress = Progress::default();
     loop {
         client.begin_round().await;
-        // Such a recovery may also have kept only a part of a reshard's copy, and so some keys of a run without the others.
+        // Such a recovery may have kept only a part of a reshard's copy, and so only some keys of a run.
         if runs.started.borrow().is_empty() || client.shop.may_have_lost_all() {
             return;
         }
@@ -59,7 +61,8 @@ pub(super) async fn run(client: &Customer, runs: &Runs) {
     }
 }
 
-/// Works until no job is ready, and reads the runs. Returns an unfinished run if there is one, and `None` after a failure.
+/// Works until no job is ready, and reads the runs. Returns an unfinished run if there is one, and
+/// `None` after a failure.
 async fn work_once(
     client: &Customer,
     runs: &Runs,
@@ -106,7 +109,8 @@ async fn work_once(
     Some(unfinished)
 }
 
-/// Replaces the wakeups that a world may lack without a bug. Other worlds get no help, since it would hide lost wakeups.
+/// Replaces the wakeups that a world may lack without a bug. Other worlds get no help, since it would
+/// hide lost wakeups.
 async fn mend(client: &Customer, store: &NodeStore<'_>, function: &str) -> Option<()> {
     // Even if such an era keeps transactions whole, a worker may finish a job for a change that the era has lost.
     let has_losses = client.shop.eras.borrow().iter().any(|era| !era.is_whole);
