@@ -34,6 +34,7 @@ pub mod provisional;
 mod reshard;
 mod response;
 mod routing;
+pub mod runs;
 mod session;
 mod silence;
 pub mod streams;

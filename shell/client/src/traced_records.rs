@@ -1,4 +1,5 @@
-//! The headers `traceparent` and `tracestate` of the records that a call appends or delays.
+//! The headers `traceparent` and `tracestate` of the records that a call appends or delays, and the parent of
+//! the runs that its transaction starts.
 //!
 //! A repeated request must be equal to the first, although its span differs. An automatic idempotency key therefore
 //! ends in these values, and a request under the caller's own key gives its records none.
@@ -7,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     TraceContext,
+    api::txn::Txn,
     outgoing::{AUTOMATIC_KEY_PREFIX, Outgoing},
     trace::{HEADER, STATE_HEADER, current_state},
     txn::encoded,
@@ -36,6 +38,13 @@ impl Outgoing {
     }
 }
 
+/// The transaction of a run's step, with the current span. That transaction has no idempotency key.
+pub(crate) fn traced(txn: Txn) -> Txn {
+    let Some(values) = current_values() else { return txn };
+    let mut document = json!(txn);
+    if add_headers(&mut document, &values) { serde_json::from_value(document).unwrap_or(txn) } else { txn }
+}
+
 /// The current span as `TRACEPARENT`, or as `TRACEPARENT.TRACESTATE` with the leading entries that fit into a key.
 fn current_values() -> Option<String> {
     let (parent, mut state) = (TraceContext::of_current_span()?, current_state());
@@ -51,9 +60,9 @@ fn appends(path: &str) -> bool {
     matches!(rest[..], ["txn"] | ["streams", _, "records", "batch"] | ["streams", _, "delayed", _])
 }
 
-/// Returns whether any record has got the headers.
+/// Returns whether any record has got the headers, or any run its parent.
 fn add_headers(document: &mut Value, values: &str) -> bool {
-    let mut has_added = false;
+    let (mut has_added, mut has_runs) = (false, false);
     let mut add = |record: Option<&mut Value>| {
         let Some(record) = record.and_then(Value::as_object_mut) else { return };
         let Some(headers) = record.entry("headers").or_insert(json!([])).as_array_mut() else { return };
@@ -72,9 +81,13 @@ fn add_headers(document: &mut Value, values: &str) -> bool {
         for operation in list(document, branch) {
             add(operation.get_mut("append"));
             add(operation.pointer_mut("/put_delayed/record"));
+            if let Some(run) = operation.pointer_mut("/start/run").and_then(Value::as_object_mut) {
+                run.entry(HEADER).or_insert(json!(values.split('.').next()));
+                has_runs = true;
+            }
         }
     }
-    has_added
+    has_added || has_runs
 }
 
 fn list<'a>(document: &'a mut Value, name: &str) -> &'a mut [Value] {

@@ -22,6 +22,7 @@ use crate::{
     Item, Receipt,
     api::{
         binary::in_base64,
+        runs::TxnStart,
         txn::{
             CompareTarget, GroupPartition, NumberOrText, Relation, Txn, TxnCancelDelayed, TxnCommitOffset,
             TxnCompare, TxnDelete, TxnDeleteSchedule, TxnGet, TxnIncrement, TxnMoveDelayed, TxnOp, TxnPut,
@@ -29,6 +30,7 @@ use crate::{
         },
     },
     jobs::Job,
+    runs::NewRun,
     streams::{Batch, DueTime, IfWaiting, NewRecord, Position, Recurrence},
 };
 
@@ -204,6 +206,13 @@ pub fn delete_schedule(stream: &str, name: &str) -> Operation {
     Operation(TxnOp::DeleteSchedule(TxnDeleteSchedule::new(stream, name)))
 }
 
+/// Starts a run of a [durable function](crate::runs). An existing run with its ID does not fail the transaction.
+pub fn start(function: &str, NewRun(run): NewRun) -> Operation {
+    let mut start = TxnStart::default();
+    (start.function, start.run) = (function.to_owned(), run);
+    Operation(TxnOp::Start(start))
+}
+
 /// Commits a group's offset. [`Group::transact`](crate::streams::Group::transact) adds this operation and its
 /// condition for a polled batch. `stream_id` is that of the poll or the read that gave the records. The transaction
 /// fails with [`Code::Fenced`](crate::Code::Fenced) if the stream was deleted and created again since.
@@ -372,6 +381,12 @@ pub enum Done {
     DeleteSchedule {
         /// Whether a schedule had the name.
         found: bool,
+    },
+    /// Result of starting a run.
+    #[non_exhaustive]
+    Start {
+        /// False if a run with its ID existed.
+        created: bool,
     },
     /// A result that this version of the client does not know.
     #[serde(untagged)]

@@ -4,6 +4,7 @@
 //! Only a fault of the job uses up an attempt.
 
 use std::{
+    any::Any,
     collections::{HashMap, VecDeque},
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -67,15 +68,18 @@ pub(crate) fn boxed<E: fmt::Display, F: Future<Output = Result<(), E>> + Send + 
     })
 }
 
+pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+    text.unwrap_or("no message")
+}
+
 /// The task of one job.
 async fn attempt(handler: Handler, job: Job) -> Outcome {
     job.begin();
     let argument = job.clone();
     let handling = AssertUnwindSafe(async move { handler(argument).await }).catch_unwind().map(|caught| {
         caught.unwrap_or_else(|panic| {
-            let text =
-                panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-            Err(HandlerError::new(format!("the handler panicked: {}", text.unwrap_or("no message"))))
+            Err(HandlerError::new(format!("the handler panicked: {}", panic_text(&*panic))))
         })
     });
     #[cfg(feature = "opentelemetry")]
@@ -227,6 +231,9 @@ impl Handlers {
     fn cancel_overdue(&mut self, now: Instant) {
         let mut overdue = Vec::new();
         for running in self.running.values_mut() {
+            if let (Some(cancel_at), Some(restart)) = (running.cancel_at, running.job.restarted_at()) {
+                running.cancel_at = Some(cancel_at.max(restart + self.worker.time_limit));
+            }
             if running.cancel_at.take_if(|cancel_at| *cancel_at <= now).is_some() {
                 // The abort ends the finishing.
                 overdue.push((running.job.clone(), running.job.is_finishing()));

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    JobRecord,
+    JobRecord, WorkerError,
     carried::Carried,
     results::{DELAY_MAX, PendingResult},
     worker::ErrorCallback,
@@ -49,6 +49,8 @@ struct SharedJob {
     has_begun: AtomicBool,
     /// Whether the handler waits in `finish`, so that its work is done.
     is_finishing: AtomicBool,
+    /// The time from which the handler's time limit counts, unless that is the handler's start.
+    restarted_at: Mutex<Option<Instant>>,
 }
 
 /// The worker that holds a job.
@@ -58,6 +60,8 @@ pub(super) struct WorkerLink {
     pub results: mpsc::UnboundedSender<PendingResult>,
     pub transactions: mpsc::Sender<Carried>,
     pub on_error: ErrorCallback,
+    /// Whether the worker was asked to stop.
+    pub is_interrupted: Arc<AtomicBool>,
 }
 
 /// Marks a job as finishing until it is dropped.
@@ -122,6 +126,7 @@ impl Job {
             is_lost: watch::Sender::new(false),
             has_begun: AtomicBool::new(false),
             is_finishing: AtomicBool::new(false),
+            restarted_at: Mutex::new(None),
         }))
     }
 
@@ -226,6 +231,27 @@ impl Job {
 
     pub(crate) fn group(&self) -> &Group {
         &self.0.group
+    }
+
+    pub(crate) fn restart_time_limit(&self) {
+        *lock(&self.0.restarted_at) = Some(Instant::now());
+    }
+
+    pub(super) fn restarted_at(&self) -> Option<Instant> {
+        *lock(&self.0.restarted_at)
+    }
+
+    /// Whether a lost lease or the worker's stop may have caused the handler's error.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.is_lost()
+            || self.0.worker.as_ref().is_some_and(|worker| worker.is_interrupted.load(Ordering::Relaxed))
+    }
+
+    /// Passes an error that the handler deals with by itself to the worker's `on_error`.
+    pub(crate) fn report(&self, error: String) {
+        if let Some(worker) = &self.0.worker {
+            (worker.on_error)(&WorkerError::Handler { job: self.clone(), error });
+        }
     }
 
     pub(super) fn lease(&self) -> Duration {

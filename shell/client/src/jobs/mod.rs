@@ -22,11 +22,12 @@ mod worker;
 
 pub use finish::Finish;
 pub use flow::Limits;
-pub(crate) use handlers::{Handler, boxed};
+pub(crate) use handlers::{Handler, boxed, panic_text};
 pub use job::Job;
 pub use queues::JobState;
 pub use signals::StopRequests;
 pub use take::{TakeRequest, Taken};
+pub(crate) use work_loop::is_outage;
 pub use worker::{Worker, WorkerError};
 
 pub use crate::api::streams::{

@@ -2,7 +2,7 @@
 //!
 //! The caller's runtime runs the handlers, the stop's future and `on_error`.
 
-use std::{io, pin::Pin, sync::Arc};
+use std::{io, pin::Pin, sync::Arc, time::Duration};
 
 use tokio::{
     runtime::{Builder, Handle},
@@ -12,9 +12,12 @@ use tokio::{
 use super::{
     StopRequests, Worker, WorkerError,
     handlers::{Handler, Handlers},
-    work_loop::{Stops, WorkLoop},
+    work_loop::{Stops, WorkLoop, is_outage},
 };
 use crate::{Applied, Code, Error};
+
+/// Pause between the calls that declare a function's queue, each of which has had its own retries.
+const DECLARE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The future that stops a worker. Without one, signals do.
 pub(super) type Stop<'a> = Option<Pin<Box<dyn Future<Output = ()> + Send + 'a>>>;
@@ -28,6 +31,11 @@ pub(super) fn run<'a>(
         if worker.streams.is_empty() || worker.concurrency == 0 {
             let next_step = "name at least one stream, and allow at least one handler";
             return Err(Error::invalid("the worker could take no job", next_step));
+        }
+        tokio::select! {
+            biased;
+            declared = declare(&worker) => declared?,
+            () = stopped(&mut stop) => return Ok(()),
         }
         let (on_error, (sender, mut errors)) = (Arc::clone(&worker.on_error), mpsc::unbounded_channel());
         let directly = Arc::clone(&on_error);
@@ -59,6 +67,18 @@ pub(super) fn run<'a>(
             }
         }
     })
+}
+
+/// Creates the queue of a function's worker. Like the worker itself, it outlasts outages.
+async fn declare(worker: &Worker) -> Result<(), Error> {
+    let Some(function) = &worker.function else { return Ok(()) };
+    loop {
+        match function.declare().await {
+            Err(error) if is_outage(error.code()) => worker.report(Some(WorkerError::Request(error))),
+            declared => return declared.map(drop),
+        }
+        tokio::time::sleep(DECLARE_PAUSE).await;
+    }
 }
 
 /// Completes once, with the future. It is safe to cancel.

@@ -5,7 +5,12 @@
 //! costs no job an attempt. A result is sent until it is answered, since its token outlasts the lease. The
 //! transactions of `finish` travel like results, but only once.
 
-use std::{collections::HashSet, future, time::Duration};
+use std::{
+    collections::HashSet,
+    future,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::{
     sync::mpsc,
@@ -122,7 +127,7 @@ async fn response_of(slot: &mut Option<Exchange>) -> (Exchange, Result<WorkAnswe
 }
 
 /// Whether a request may succeed later without a change of the worker.
-pub(super) fn is_outage(code: Code) -> bool {
+pub(crate) fn is_outage(code: Code) -> bool {
     code.is_temporary() || matches!(code, Code::NoSpace | Code::QuotaExceeded | Code::Corrupt)
 }
 
@@ -133,7 +138,12 @@ impl WorkLoop {
         let mut group = worker.group.clone();
         group.keyspace.client = group.keyspace.client.apart()?;
         Ok(WorkLoop {
-            link: WorkerLink { results, transactions: of_handlers, on_error: worker.on_error.clone() },
+            link: WorkerLink {
+                results,
+                transactions: of_handlers,
+                on_error: worker.on_error.clone(),
+                is_interrupted: Arc::default(),
+            },
             order: StreamOrder::new(&worker.streams),
             worker,
             group,
@@ -376,6 +386,7 @@ impl WorkLoop {
 
     /// A second request ends the grace period, and a worker that nobody awaits has none.
     fn on_stop_request(&mut self, is_awaited: bool) {
+        self.link.is_interrupted.store(true, Ordering::Relaxed);
         if std::mem::replace(&mut self.handlers.is_interrupted, true) || !is_awaited {
             let now = Instant::now();
             self.grace_ends_at = Some(self.grace_ends_at.map_or(now, |end| end.min(now)));

@@ -8,7 +8,7 @@ use super::{
     take::{LEASE_DEFAULT, default_member, names},
     thread::{self, Stop},
 };
-use crate::{Error, policy::call::TIME_MAX, streams::Group};
+use crate::{Error, policy::call::TIME_MAX, runs::Function, streams::Group};
 
 type BackoffFunction = Arc<dyn Fn(u32) -> Duration + Send + Sync>;
 pub(crate) type ErrorCallback = Arc<dyn Fn(&WorkerError) + Send + Sync>;
@@ -27,6 +27,8 @@ pub struct Worker {
     pub(super) stops_when_idle: bool,
     pub(super) backoff: Option<BackoffFunction>,
     pub(crate) on_error: ErrorCallback,
+    /// The durable function whose queue the worker creates before its first take.
+    pub(crate) function: Option<Function>,
 }
 
 /// A failure after which a worker continues.
@@ -80,6 +82,7 @@ impl Group {
             stops_when_idle: false,
             backoff: None,
             on_error: Arc::new(|error| tracing::warn!(target: "quorate", %error, "a worker continues")),
+            function: None,
         }
     }
 }

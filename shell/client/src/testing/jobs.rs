@@ -1,4 +1,4 @@
-//! Helpers for the tests of jobs, which need no sleeps.
+//! Helpers for the tests of jobs and durable functions, which need no sleeps.
 
 use std::{
     any::Any,
@@ -16,6 +16,7 @@ use futures_util::FutureExt;
 use super::Server;
 use crate::{
     Client, Error, Keyspace,
+    api::runs::QUEUE_PREFIX,
     client::lock,
     jobs::{Handler, Job, JobName, JobState, Worker, WorkerError, boxed},
     streams::{DueTime, Group, Stream},
@@ -25,6 +26,8 @@ use crate::{
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// The reasons for a key's wait that [`Server::skip_waits`] ends.
 const KEY_WAITS: [&str; 2] = ["snooze", "breaker"];
+/// Longest wait of a run.
+const CENTURY: Duration = Duration::from_secs(100 * 366 * 86_400);
 
 /// The workers of a program, with their handlers.
 ///
@@ -126,9 +129,9 @@ impl Server {
         Workers { endpoint: self.endpoint().to_owned(), all: Vec::new() }
     }
 
-    /// Makes all delayed records jobs, and ends each backoff and snooze. Returns the number of these jobs, which are then
-    /// ready. Schedules keep their times: [`Stream::run_schedule`] appends their records. The call also closes the keys'
-    /// breakers, but their pauses and limits stay.
+    /// Makes all delayed records jobs, and ends each backoff, snooze, and sleep or timeout of a run. Returns the number
+    /// of these jobs, which are then ready. Schedules keep their times: [`Stream::run_schedule`] appends their records.
+    /// The call also closes the keys' breakers, but their pauses and limits stay.
     ///
     /// # Errors
     /// If the node does not respond.
@@ -139,7 +142,10 @@ impl Server {
         for stream in
             all(|after| keyspace.streams(after).into_future(), |page| (page.items, page.next)).await?
         {
-            count += skip_delays(&keyspace.stream(&stream.name)).await?;
+            count += match stream.name.strip_prefix(QUEUE_PREFIX) {
+                Some(function) => keyspace.function(function).advance_time(CENTURY).await?.moved as usize,
+                None => skip_delays(&keyspace.stream(&stream.name)).await?,
+            };
         }
         for group in all(|after| keyspace.groups(after).into_future(), |page| (page.items, page.next)).await?
         {
@@ -148,6 +154,19 @@ impl Server {
             }
         }
         Ok(count)
+    }
+
+    /// Brings each sleep, timeout and backoff of the keyspace's runs nearer by this time. The runs whose time has come
+    /// are then ready for [`Workers::run_until_idle`].
+    ///
+    /// # Errors
+    /// If the node does not respond.
+    pub async fn advance_time(&self, keyspace: &Keyspace, by: Duration) -> Result<(), Error> {
+        let keyspace = Client::new([self.endpoint()])?.keyspace(keyspace.name());
+        for function in keyspace.functions().await?.functions {
+            keyspace.function(&function.name).advance_time(by).await?;
+        }
+        Ok(())
     }
 }
 

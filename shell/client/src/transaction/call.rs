@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     Applied, Code, Error, Keyspace, Read, ReadCall, answers,
+    api::txn::Txn,
     attempts::SendTime,
     calls::check_idempotency_key,
     client::lock,
@@ -89,10 +90,32 @@ impl Keyspace {
         }
     }
 
+    /// Begins one run of a function whose commit is not a request of its own.
+    pub(crate) fn open_transaction(&self) -> Result<Transaction, Error> {
+        let admission = Arc::clone(&FunctionCall::new(self, TransactionOptions::default())?.admission);
+        let run = Arc::new(Mutex::new(Some(ReadsAndWrites::default())));
+        Ok(Transaction { keyspace: self.clone(), admission, run })
+    }
+
     pub(super) fn reading_txn(&self, guards: &[Compare], reads: Vec<Operation>) -> ReadCall<Transacted> {
         let document = txn::document(guards.iter().cloned(), reads, []);
         let outgoing = self.outgoing(Class::Read, Method::POST, "txn").json(&document);
         ReadCall::new(self.client.clone(), outgoing, answers::json)
+    }
+}
+
+impl Transaction {
+    /// Ends a run of [`Keyspace::open_transaction`], and returns its compares and writes. It returns `None` if the
+    /// function has failed after reads that never held together, so that it must run again.
+    pub(crate) async fn close(&self, has_succeeded: bool) -> Result<Option<Txn>, Error> {
+        let run = lock(&self.run).take().unwrap_or_default();
+        run.check()?;
+        if !run.offset_guards.is_empty() {
+            return Err(Error::invalid("a step cannot commit a polled batch", "start a run for each record"));
+        }
+        let call = FunctionCall::new(&self.keyspace, TransactionOptions::default())?;
+        let counts = has_succeeded || call.reads_hold(&run).await?;
+        Ok(counts.then(|| txn::document(run.guards.iter().cloned(), run.operations(), [])))
     }
 }
 

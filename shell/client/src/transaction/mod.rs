@@ -23,6 +23,7 @@ use crate::{
     Applied, Code, Error, Guarantee, Keyspace, Read, ReadCall, Receipt,
     api::limits::{RANGE_ITEMS_MAX, TXN_LIST_MAX},
     client::lock,
+    runs::{Function, NewRun},
     streams::{Batch, DueTime, Group, IfWaiting, NewRecord, Recurrence},
     txn::{self, Done},
 };
@@ -187,6 +188,15 @@ impl Transaction {
     /// Removes a schedule at the commit, if it exists then.
     pub fn delete_schedule(&self, stream: &str, name: &str) -> Result<(), Error> {
         self.with(|run| run.on_streams.push(txn::delete_schedule(stream, name)))
+    }
+
+    /// Starts a run of a durable function at the commit, unless a run has its ID then.
+    pub fn start(&self, function: &Function, new_run: NewRun) -> Result<(), Error> {
+        if function.keyspace.name() != self.keyspace.name() {
+            let next_step = "run the transaction in the durable function's keyspace";
+            return Err(Error::invalid("the durable function belongs to another keyspace", next_step));
+        }
+        self.with(|run| run.on_streams.push(txn::start(function.name(), new_run)))
     }
 
     /// Commits polled records with the function's writes, so that they take effect exactly once. If the group's offset
