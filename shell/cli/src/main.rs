@@ -34,6 +34,7 @@ mod prefixes;
 mod probe;
 mod provisional;
 mod recover;
+mod runs;
 mod server_command;
 mod slow;
 mod standby;
@@ -198,6 +199,7 @@ async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
         Command::Value(args) => erased(value::run(args.command, json)).await,
         Command::Stream(args) => erased(streams::run(args.command, json)).await,
         Command::Jobs(args) => erased(jobs::run(args.command, json)).await,
+        Command::Runs(args) => erased(runs::run(args.command, json)).await,
         Command::Delayed(args) => erased(streams::delayed::run(args.command, json)).await,
         Command::Schedule(args) => erased(streams::schedules::run(args.command, json)).await,
         Command::Import(args) => transfer::import(args, json).await,

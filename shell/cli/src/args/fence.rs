@@ -6,7 +6,7 @@
 use super::{
     AccessCommand, Command, ElectionCommand, FENCE_VARIABLE, IssuerCommand, KafkaCommand, KafkaUserCommand,
     KeyspaceCommand, NodeCommand, PlacerCommand, RecoverCommand, RoleCommand, TokenCommand, UpgradeCommand,
-    UserCommand, inherited_fence, stream::StreamCommand,
+    UserCommand, inherited_fence, runs::RunsCommand, stream::StreamCommand,
 };
 use crate::failure::Failure;
 
@@ -54,6 +54,9 @@ fn escapes_fence(command: &Command) -> bool {
         Command::Placer(command) => !matches!(command, PlacerCommand::Show(_)),
         Command::Recover(args) => {
             !matches!(args.command, RecoverCommand::Inspect { .. } | RecoverCommand::Plan { .. })
+        }
+        Command::Runs(args) => {
+            !matches!(args.command, RunsCommand::List(_) | RunsCommand::Show(_) | RunsCommand::Result(_))
         }
         Command::Upgrade(args) => !matches!(args.command, UpgradeCommand::Status(_)),
         Command::User(command) => !matches!(command, UserCommand::List(_) | UserCommand::Show(_)),

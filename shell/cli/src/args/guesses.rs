@@ -10,7 +10,7 @@ use clap::{
 use super::Cli;
 
 /// Each command with the guesses for it.
-const GUESSES: [(&str, &[&str]); 14] = [
+const GUESSES: [(&str, &[&str]); 15] = [
     ("put", &["set", "write", "insert"]),
     ("get", &["read", "cat"]),
     ("delete", &["del", "rm", "remove"]),
@@ -19,6 +19,7 @@ const GUESSES: [(&str, &[&str]); 14] = [
     ("node", &["member"]),
     ("stream", &["topic"]),
     ("jobs", &["queue"]),
+    ("runs", &["function", "functions", "workflow"]),
     ("schedule", &["cron"]),
     ("schedule put", &["schedule add", "schedule create", "schedule set"]),
     (

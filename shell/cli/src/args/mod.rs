@@ -28,6 +28,7 @@ mod plan;
 mod probe;
 pub mod provisional;
 mod recover;
+pub mod runs;
 pub mod schedule;
 pub mod slow;
 mod standby;
@@ -249,6 +250,9 @@ The placer repairs a pinned shard, but does not balance it."
     /// Count, list, limit, retry and cancel the jobs of a shared group.
     #[command(display_order = Purpose::Data)]
     Jobs(jobs::JobsArgs),
+    /// Start, follow and mend the runs of durable functions.
+    #[command(display_order = Purpose::Data)]
+    Runs(runs::RunsArgs),
     /// List, move and cancel the records that wait for their time.
     #[command(display_order = Purpose::Data)]
     Delayed(delayed::DelayedArgs),

@@ -109,6 +109,9 @@ fn sensible_lines_are_accepted() {
         "quorate delayed move s @0-1 --deliver-at-ms 2027-03-01T09:30:00+01:00 --idempotency-key k",
         "quorate schedule put s n -1 --cron @daily --zone Europe/Berlin",
         "quorate schedule list",
+        "quorate runs start f --input -1",
+        "quorate runs signal f 17 address -",
+        "quorate runs list f --state failed --key ann",
         "quorate completions zsh",
         "quorate explain NO_QUORUM",
     ] {
@@ -128,6 +131,7 @@ fn contradictory_lines_are_refused() {
         "quorate put k v --if-absent --if-revision 3",
         "quorate put k v --file f",
         "quorate dev remove",
+        "quorate runs list --state failed",
         "quorate lab --nodes 2",
         "quorate lab cut",
         "quorate lab cut 0,",

@@ -42,7 +42,10 @@ The transaction fails with FENCED if the job is finished, or the token is not it
 `put_schedule` and `delete_schedule` a schedule. Each result has `found`, and a missing record or
 schedule does not fail the transaction:
   {\"then\": [{\"put\": {\"key\": \"order/17\", \"value\": \"paid\"}},
-            {\"cancel_delayed\": {\"stream\": \"emails\", \"id\": \"remind/17\"}}]}")]
+            {\"cancel_delayed\": {\"stream\": \"emails\", \"id\": \"remind/17\"}}]}
+
+`start` starts a run of a durable function with the writes. Its input is a string with JSON text:
+  {\"then\": [{\"start\": {\"function\": \"order\", \"run\": {\"id\": \"17\", \"input\": \"[1, 2]\"}}}]}")]
 pub struct Txn {
     /// The JSON document; `-` reads it from standard input
     pub file: PathBuf,
