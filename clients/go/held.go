@@ -35,6 +35,8 @@ type heldJob struct {
 	unanswered atomic.Int32
 	// unstarted releases a job that waits for a handler. It needs the dispatcher's mutex.
 	unstarted *time.Timer
+	// limit ends the handler's time. Each step of a durable function restarts it.
+	limit *time.Timer
 }
 
 // hold renews a job whose lease has begun at takenAt or later.
@@ -130,11 +132,11 @@ func usable(err error) (checked error) {
 // run calls the handler, and posts its result.
 func (h *heldJob) run() {
 	d := h.dispatcher
-	limit := time.AfterFunc(d.options.TimeLimit, h.exceedLimit)
+	h.limit = time.AfterFunc(d.options.TimeLimit, h.exceedLimit)
 	err := errors.New("the handler has ended its goroutine")
 	ctx, endSpan := h.startSpan(h.ctx)
 	defer func() {
-		limit.Stop()
+		h.limit.Stop()
 		text := fmt.Sprint(err)
 		if value := recover(); value != nil {
 			text = fmt.Sprint("panic: ", value)

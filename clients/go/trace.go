@@ -27,6 +27,13 @@ type Tracer interface {
 	StartJob(ctx context.Context, group string, job *Job, producer TraceContext) (context.Context, func(error))
 }
 
+// StepTracer is a [Tracer] that also gives each attempt of a durable function's step a span.
+type StepTracer interface {
+	Tracer
+	// StartStep begins a child of the job's span. The function ends the span, with the attempt's error.
+	StartStep(ctx context.Context, name string) (context.Context, func(error))
+}
+
 const (
 	traceparentName, tracestateName = "traceparent", "tracestate"
 	// tracestateBytesMax is the room that an automatic key has left.
@@ -36,7 +43,7 @@ const (
 var appendingPath = regexp.MustCompile(`^/v1/keyspaces/[^/]+/(txn|streams/[^/]+/(records/batch|delayed/[^/]+))$`)
 
 // trace gives the request, and each record that it appends or delays, the header traceparent. A record keeps its own,
-// or else gets the tracestate too. The result is the end of the request's automatic key.
+// or else gets the tracestate too. A started run gets its parent. The result is the end of the request's automatic key.
 func (r *request) trace(ctx context.Context) (keySuffix string) {
 	var span TraceContext
 	// A worker's requests and renewals serve many spans.
@@ -73,6 +80,11 @@ func (r *request) trace(ctx context.Context) (keySuffix string) {
 			record["headers"], keySuffix = append(headers, added...), suffix
 		}
 	}
+	for _, op := range slices.Concat(listAt(document, "then"), listAt(document, "else")) {
+		if run, ok := fieldAt(fieldAt(op, "start"), "run").(object); ok {
+			run[traceparentName], keySuffix = span.Parent, suffix
+		}
+	}
 	if keySuffix != "" {
 		r.body, _ = json.Marshal(document)
 	}
@@ -100,6 +112,14 @@ func fieldAt(value any, name string) any {
 func listAt(value any, name string) []any {
 	list, _ := fieldAt(value, name).([]any)
 	return list
+}
+
+// startStep returns the context for a step's code, and the function that ends its span.
+func (c *Client) startStep(ctx context.Context, name string) (context.Context, func(error)) {
+	if tracer, ok := c.tracer.(StepTracer); ok {
+		return tracer.StartStep(ctx, name)
+	}
+	return ctx, func(error) {}
 }
 
 // startSpan returns the context for the job's handler, and the function that ends its span.

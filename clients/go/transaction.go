@@ -90,7 +90,7 @@ func (k *Keyspace) runFunction(ctx context.Context, key IdempotencyKey, body fun
 
 func (f *functionCall) repeat(body func(*Tx) error) error {
 	for runs, conflicts := 1, 0; f.ctx.Err() == nil; runs++ {
-		tx := &Tx{ctx: f.ctx, keyspace: f.keyspace, reads: map[string]Item{}, writes: map[string]txWrite{}}
+		tx := newTx(f.ctx, f.keyspace)
 		began := time.Now()
 		next, err := f.run(tx, body)
 		if next == finished {

@@ -39,6 +39,10 @@ type Tx struct {
 	hasEnded bool
 }
 
+func newTx(ctx context.Context, keyspace *Keyspace) *Tx {
+	return &Tx{ctx: ctx, keyspace: keyspace, reads: map[string]Item{}, writes: map[string]txWrite{}}
+}
+
 // txWrite is an increment, or else a put if the key exists afterwards, or else a delete.
 type txWrite struct {
 	Lookup

@@ -174,8 +174,8 @@ type OpResult struct {
 	Nested   *BranchResult
 }
 
-// Found reports whether the delayed record or the schedule of an operation such as [OpCancelDelayed] existed before.
-// It has no meaning for other operations.
+// Found reports whether the delayed record, the schedule or the run of an operation such as [OpCancelDelayed] existed
+// before. It has no meaning for other operations.
 func (r OpResult) Found() bool { return r.Number != 0 }
 
 // DelayedID returns the ID by which the delayed record of an [OpAppend] is moved or cancelled. It is empty for other
@@ -248,6 +248,7 @@ type wireResult struct {
 	}
 	Append *wirePosition
 	Txn    *wireBranch
+	Start  *struct{ Created bool }
 
 	PutDelayed     wireFound `json:"put_delayed"`
 	MoveDelayed    wireFound `json:"move_delayed"`
@@ -277,6 +278,9 @@ func (w wireResult) decode() OpResult {
 		result.Next = w.Append.DelayedID
 	}
 	if w.PutDelayed.Found || w.MoveDelayed.Found || w.CancelDelayed.Found || w.PutSchedule.Found || w.DeleteSchedule.Found {
+		result.Number = 1
+	}
+	if w.Start != nil && !w.Start.Created {
 		result.Number = 1
 	}
 	return result

@@ -50,11 +50,13 @@ type WorkerOptions struct {
 type Worker struct {
 	group   Group
 	streams []string
+	// function is the durable function whose queue the worker creates before its first take.
+	function *Function
 }
 
 // Worker returns a worker. A later stream gives jobs only if the earlier streams have too few, or have just had a job
 // snoozed or released.
-func (g Group) Worker(streams ...string) Worker { return Worker{g, slices.Clone(streams)} }
+func (g Group) Worker(streams ...string) Worker { return Worker{g, slices.Clone(streams), nil} }
 
 // Endpoints returns the addresses with which the worker's client was created.
 func (w Worker) Endpoints() []string { return slices.Clone(w.group.keyspace.client.nodes.named) }
@@ -78,6 +80,11 @@ func (w Worker) Run(ctx context.Context, handler Handler, o WorkerOptions) error
 		return invalid("Concurrency is negative", "pass a positive number, or 0 for the default")
 	case o.Lease < time.Millisecond || o.Lease > jobLeaseMax:
 		return invalid(fmt.Sprintf("Lease is %v", o.Lease), "pass 1 ms to 30 minutes, or 0 for the default")
+	}
+	if w.function != nil {
+		if err := w.function.declare(ctx, o.OnError); err != nil {
+			return err
+		}
 	}
 	return newDispatcher(ctx, w, handler, o).run()
 }

@@ -45,7 +45,17 @@ func (t tracer) StartJob(
 			attribute.String("messaging.message.id", fmt.Sprintf("%d/%d", job.Partition, job.Offset)),
 			attribute.Int("quorate.attempt", job.Attempt),
 		))
-	return ctx, func(err error) {
+	return ctx, ending(span)
+}
+
+// StartStep begins the span of an attempt of a durable function's step.
+func (t tracer) StartStep(ctx context.Context, name string) (context.Context, func(error)) {
+	ctx, span := t.spans.Start(ctx, "step "+name)
+	return ctx, ending(span)
+}
+
+func ending(span trace.Span) func(error) {
+	return func(err error) {
 		if err != nil {
 			span.SetStatus(codes.Error, err.Error())
 		}

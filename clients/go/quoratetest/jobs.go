@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -67,9 +68,9 @@ func (s *Server) RunUntilIdle(t testing.TB, works ...Work) (errs []error) {
 	return errs
 }
 
-// SkipWaits makes all delayed records jobs, and ends each backoff and snooze. It returns the number of these jobs,
-// which are then ready. Schedules keep their times: RunSchedule appends their records. The call also closes the keys'
-// breakers, but their pauses and limits stay.
+// SkipWaits makes all delayed records jobs, and ends each backoff, snooze, and sleep or timeout of a run. It returns the
+// number of these jobs, which are then ready. Schedules keep their times: RunSchedule appends their records. The call
+// also closes the keys' breakers, but their pauses and limits stay.
 func (s *Server) SkipWaits(t testing.TB, keyspace *quorate.Keyspace) (count int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -77,7 +78,11 @@ func (s *Server) SkipWaits(t testing.TB, keyspace *quorate.Keyspace) (count int)
 	// The given client could be that of a production cluster.
 	keyspace = s.Client.Keyspace(keyspace.Name())
 	for _, name := range s.streamNames(t, keyspace, "") {
-		count += skipDelays(ctx, t, keyspace.Stream(name))
+		if function, isQueue := strings.CutPrefix(name, queuePrefix); isQueue {
+			count += s.advance(t, keyspace, function, century)
+		} else {
+			count += skipDelays(ctx, t, keyspace.Stream(name))
+		}
 	}
 	for _, group := range collect(t, keyspace.Groups(ctx)) {
 		if group.Shared {

@@ -1,0 +1,159 @@
+// Durable functions against a real node.
+
+package quorate_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate.example/quorate"
+	"quorate.example/quorate/quoratetest"
+)
+
+func workOf[I, O any](f quorate.Function, concurrency int, body func(*quorate.Run, I) (O, error)) quoratetest.Work {
+	return quoratetest.Work{Worker: f.Worker(), Handler: f.Handler(body), Options: quorate.WorkerOptions{Concurrency: concurrency}}
+}
+
+func failureOf(t *testing.T, f quorate.Function, id string) quorate.RunStatus {
+	t.Helper()
+	err := errorOf(f.Result[any](ctx, id))
+	ended, ok := errors.AsType[*quorate.RunError](err)
+	if !ok || ended.Run.State != quorate.RunFailed {
+		t.Fatalf("got %v, want the failure of run %s", err, id)
+	}
+	return ended.Run
+}
+
+func TestOrderIsRetriedAndUndone(t *testing.T) {
+	k := sharded(t)
+	orders := k.Function("order").Version(3)
+	var effects []string
+	work := workOf(orders, 1, func(run *quorate.Run, item string) (string, error) {
+		reserve := func(tx *quorate.Tx) (any, error) { tx.Increment(item, -1); return nil, nil }
+		release := func(tx *quorate.Tx, _ quorate.Step) error { tx.Increment(item, 1); return nil }
+		if _, err := run.Transaction("reserve", reserve, quorate.UndoInTransaction(release)); err != nil {
+			return "", err
+		}
+		charge := func(_ context.Context, step quorate.Step) (int, error) {
+			if effects = append(effects, fmt.Sprint("charge ", step.Attempt)); step.Attempt == 1 {
+				return 0, errors.New("no route")
+			}
+			return 7, run.Progress("paid")
+		}
+		refund := func(_ context.Context, step quorate.Step) error {
+			effects = append(effects, fmt.Sprint("refund ", must(step.Undone[int]())))
+			return nil
+		}
+		payment, err := run.Step("charge", charge, quorate.Backoff(time.Hour), quorate.Undo(refund))
+		if err != nil {
+			return "", err
+		}
+		address, err := run.Wait[string]("address", 100*time.Hour)
+		return fmt.Sprint(payment, " to ", address, " in version ", run.Version), err
+	})
+	expectEffects := func(failures int, effect string, count int) {
+		t.Helper()
+		effects = []string{}
+		equal(t, len(server.RunUntilIdle(t, work)), failures)
+		equal(t, effects, slices.Repeat([]string{effect}, count))
+	}
+	start := quorate.OpStart("order", quorate.NewRun{ID: "shipped", Input: "tea"})
+	equal(t, []bool{run(k, start)[0].Found(), run(k, start)[0].Found()}, []bool{false, true})
+	is(t, k.Transaction(ctx, func(tx *quorate.Tx) error {
+		tx.Start(orders, quorate.NewRun{ID: "late", Input: "tea", Key: "ann"})
+		return nil
+	}), nil)
+	unnamed := must(orders.Start(ctx, quorate.NewRun{Input: "tea"}))
+
+	expectEffects(3, "charge 1", 3)
+	equal(t, must(orders.Signal(ctx, "shipped", "address", "Oslo")).Changed, true)
+	expectEffects(0, "", 0)
+	server.AdvanceTime(t, k, 10*time.Hour)
+	expectEffects(0, "charge 2", 3)
+	equal(t, must(orders.Result[string](ctx, "shipped")), "7 to Oslo in version 3")
+	late := must(first(orders.List(ctx, quorate.RunListOptions{Key: "ann"})))
+	equal(t, []string{late.ID, late.WaitsFor, string(late.Progress)}, []string{"late", "address", `"paid"`})
+
+	must(orders.Cancel(ctx, unnamed.ID))
+	server.SkipWaits(t, k)
+	expectEffects(0, "refund 7", 2)
+	equal(t, string(must(k.Get(ctx, "tea")).Value), "-1")
+	is(t, errorOf(orders.Result[string](ctx, unnamed.ID)), quorate.ErrRunCancelled)
+	equal(t, failureOf(t, orders, "late").FailedStep, "address")
+	var steps []string
+	for _, step := range must(orders.Show(ctx, "late")).Timeline {
+		steps = append(steps, step.Name)
+	}
+	equal(t, steps, []string{"reserve", "charge", "address", "undo:charge", "undo:reserve"})
+	equal(t, must(k.Functions(ctx)), []quorate.FunctionInfo{{Name: "order", Completed: 1, Failed: 1, Cancelled: 1}})
+	is(t, errorOf(orders.Resume(ctx, "late")), quorate.ErrConflict)
+	must(orders.Delete(ctx, "late"))
+	is(t, errorOf(orders.Result[any](ctx, "late")), quorate.ErrKeyNotFound)
+}
+
+func TestChildrenAreGatheredAndMistakesFailTheirRuns(t *testing.T) {
+	k := sharded(t)
+	all, squares := k.Function("all"), k.Function("square")
+	square := workOf(squares, 50, func(run *quorate.Run, number int) (int, error) {
+		return run.Transaction("square", func(tx *quorate.Tx) (int, error) {
+			if number < 0 {
+				return 0, quorate.Reject(errors.New("negative"))
+			}
+			if number == 0 {
+				// The first try conflicts.
+				if !must(tx.GetMany("rival"))[0].Exists {
+					must(k.Put(ctx, "rival", nil))
+				}
+				tx.Increment("zeros", 1)
+			}
+			return number * number, nil
+		})
+	})
+	gather := workOf(all, 5, func(run *quorate.Run, numbers []int) ([]int, error) {
+		var children []quorate.Child
+		for _, number := range numbers {
+			// A mistake fails the run although the function ignores it.
+			child, _ := run.Start(fmt.Sprint("of ", number), "square", quorate.NewRun{Input: number})
+			children = append(children, child)
+		}
+		return run.Gather[int]("all", children)
+	})
+	var many, wanted []int
+	// The children need two commits.
+	for number := range 150 {
+		many, wanted = append(many, number), append(wanted, number*number)
+	}
+	must(all.StartMany(ctx, []quorate.NewRun{
+		{ID: "many", Input: many}, {ID: "negative", Input: []int{2, -1}}, {ID: "twice", Input: []int{1, 1}}, {ID: "type", Input: 5},
+	}))
+	server.RunUntilIdle(t, square, gather)
+	equal(t, must(all.Result[[]int](ctx, "many")), wanted)
+	equal(t, string(must(k.Get(ctx, "zeros")).Value), "1")
+	equal(t, must(squares.Result[int](ctx, "negative~all~of 2")), 4)
+	for _, id := range []string{"negative", "twice", "type"} {
+		if text := failureOf(t, all, id).Error; !strings.Contains(text, id) {
+			t.Errorf("run %s has failed with %s", id, text)
+		}
+	}
+}
+
+func TestCancellationReachesARunningStep(t *testing.T) {
+	renders := server.Keyspace(t, nil).Function("render")
+	must(renders.Start(ctx, quorate.NewRun{ID: "1"}))
+	var cause error
+	server.RunUntilIdle(t, workOf(renders, 1, func(run *quorate.Run, _ any) (any, error) {
+		return run.Step("render", func(stepping context.Context, _ quorate.Step) (any, error) {
+			must(renders.Cancel(ctx, run.ID))
+			<-stepping.Done()
+			cause = context.Cause(stepping)
+			return nil, stepping.Err()
+		})
+	}))
+	is(t, cause, quorate.ErrRunCancelled)
+	is(t, errorOf(renders.Result[any](ctx, "1")), quorate.ErrRunCancelled)
+}
