@@ -40,6 +40,7 @@ pub mod receipt_json;
 pub mod rejected_body;
 mod replicas;
 pub mod run_keys;
+pub mod runs;
 pub mod seldom;
 pub mod sites;
 pub mod slow;

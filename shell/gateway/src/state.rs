@@ -24,6 +24,7 @@ use crate::{
     handle::{NodeHandle, RunningNode},
     member::Member,
     observe::{Locator, Recorders, Tracer},
+    runs::{Runs, sweep_forever},
     sites::Sites,
     slow::SlowList,
     streams::{self, FetchBudget, StreamMetrics},
@@ -84,6 +85,7 @@ struct Inner {
     started: Instant,
     metrics: Arc<Metrics>,
     stream_metrics: StreamMetrics,
+    runs: Runs,
     body_room: Arc<Semaphore>,
     fetch_budget: FetchBudget,
     kafka_warnings: watch::Sender<Vec<String>>,
@@ -117,6 +119,7 @@ impl Gateway {
             started: Instant::now(),
             kafka_warnings: watch::Sender::default(),
             stream_metrics: metrics.register(StreamMetrics::register),
+            runs: metrics.register(Runs::register),
             metrics,
             body_room: Arc::new(Semaphore::new(BODIES_BYTES_MAX as usize)),
             fetch_budget: FetchBudget::default(),
@@ -186,6 +189,16 @@ impl Gateway {
         Box::pin(async move {
             streams::compact_forever(&node, &self.0.fetch_budget, &self.0.stream_metrics).await;
         })
+    }
+
+    /// Sweeps and counts the runs of the keyspaces that this node leads, until the future is dropped.
+    pub fn sweep_runs(self, node: NodeHandle) -> BoxFuture<'static, ()> {
+        Box::pin(async move { sweep_forever(&node, &self.0.fetch_budget, &self.0.runs).await })
+    }
+
+    /// The state that all requests about runs share.
+    pub fn runs(&self) -> &Runs {
+        &self.0.runs
     }
 
     pub(crate) fn options(&self) -> &GatewayOptions {

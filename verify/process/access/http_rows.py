@@ -18,11 +18,13 @@ from permissions import (
     CREATE_STREAM,
     DELETE_GROUP,
     DELETE_STREAM,
+    FUNCTION,
     GROUP,
     KEY,
     LEASES,
     LOCK,
     MANAGE_GROUP,
+    MEND_RUNS,
     MONITOR,
     MONITOR_OR_OPERATE,
     OPERATE,
@@ -31,13 +33,17 @@ from permissions import (
     READ_KEY,
     READ_LOCK,
     READ_RANGE,
+    READ_RUNS,
     READ_STREAM,
     ROOT,
     SEE_GROUP,
     SEE_STREAM,
+    START_OR_WORK,
+    START_RUNS,
     STREAM,
     USER,
     VISIBLE,
+    WORK_ON_RUNS,
     WRITE_KEY,
     WRITE_LEASED,
     WRITE_LOCK,
@@ -53,7 +59,7 @@ PROVISIONAL_ID = "p-0-0-9f3a2c10b7e4-17"
 # The values of the paths' parameters, unless a sample has its own.
 PARAMETERS = {"keyspace": "default", "key": KEY, "name": LOCK, "lease": "a0", "stream": STREAM, "group": GROUP}
 PARAMETERS |= {"id": PROVISIONAL_ID, "node": "0", "user": "clerk", "role": "clerks", "code": "CONFLICT", "shard": "0"}
-PARAMETERS |= {"issuer": "corp"}
+PARAMETERS |= {"issuer": "corp", "function": FUNCTION}
 # A public key of Ed25519, whose private key nobody has.
 KEY_SET = json.dumps({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "Q" * 43}]})
 # A shared group, its stream, and the stream's dead letters.
@@ -80,8 +86,8 @@ def row(
         if target == "/v1/batch" and status == 200:
             (answer,) = response.json()["answers"]
             status, code = answer["status"], answer.get("json", {}).get("code")
-        elif "transactions:" in body and status == 200:
-            (outcome,) = response.json()["transactions"]
+        elif ("transactions:" in body or target.endswith("{function}/work")) and status == 200:
+            (outcome,) = response.json().get("transactions") or response.json()["outcomes"]
             problem = outcome.get("problem", {"status": 200, "code": None})
             status, code = problem["status"], problem["code"]
         denial = (401, "UNAUTHENTICATED") if not login else (403, "PERMISSION_DENIED")
@@ -103,6 +109,18 @@ def of_delayed(request: str, *needs: Permission, body: str = "", **options: Unpa
     return row(f"{method} ~/streams/{{stream}}/{target} id={LATER} name={LATER}", *needs, body=body, **options)
 
 
+def of_runs(request: str, *needs: Permission, body: str = "", **options: Unpack[Options]) -> Row:
+    """A route below the function."""
+    method, target = request.split()
+    return row(f"{method} ~/functions/{{function}}/{target}", *needs, body=body, **options)
+
+
+def of_worker(run: str, operation: str, *needs: Permission, **options: Unpack[Options]) -> Row:
+    """An operation of the job that owns a run."""
+    body = f"{{operations: [{{id: {run}, offset: ${run}_offset, token: ${run}_token, {operation}}}]}}"
+    return of_runs("POST work", *WORK_ON_RUNS, *needs, body=body, **options)
+
+
 def txn(case: str, body: str, *needs: Permission, reads: bool = False, feature: str = "") -> Row:
     return row("POST ~/txn", *needs, body=f"{{{body}}}", case=case, reads=reads, feature=feature)
 
@@ -118,6 +136,7 @@ def stock(shop: Shop) -> None:
     shop.admin("PUT", f"/v1/keyspaces/{FOREIGN}/protection")
     stock_jobs(shop)
     stock_delayed(shop)
+    shop.stock_runs()
 
 
 def stock_delayed(shop: Shop) -> None:
@@ -159,6 +178,10 @@ READ_WORKERS, MANAGE_WORKERS, SEE_WORKERS = (
     on(actions, "groups", WORKERS, "the group") for actions in ("read", "manage", " ".join(ACTIONS_OF_KIND["groups"]))
 )
 READ_TASKS = on("read", "streams", TASKS, "the stream")
+START_CHILD = on("write", "streams", "_runs.shop.mail", "the child's stream `_runs.FUNCTION`")
+START = f"{{start: {{function: {FUNCTION}, run: {{id: later}}}}}}"
+CHILD = "commit: {sequence: 1, steps: [{name: mail, kind: child, function: shop.mail}]}"
+STEP = "commit: {sequence: 1, steps: [{name: book, kind: transaction}], txn: {then: [%s]}}"
 MEND = READ_WORKERS, MANAGE_WORKERS
 JOB = f"stream: {TASKS}, partition: 0, offset: %d"
 RUNNING = f"{JOB % 4}, token: $job_token"
@@ -323,6 +346,23 @@ ROWS = [
     of_jobs("PUT flow", *MEND, READ_TASKS, body=f"{{stream: {TASKS}, concurrency: 1000}}"),
     of_jobs(f"GET keys?stream={TASKS}", READ_WORKERS, READ_TASKS),
     of_jobs("POST keys/cancel", *MEND, READ_TASKS, body=f"{{stream: {TASKS}, key: acme}}"),
+    # Durable functions.
+    row("GET ~/functions", VISIBLE, filters=True),
+    row("PUT ~/functions/{function}", START_OR_WORK),
+    of_runs("POST start", START_RUNS, body="{runs: [{id: new}]}"),
+    txn("`start`", f"then: [{START}]", START_RUNS),
+    txn("`start` and `put`", f"then: [{START}, {PUT}]", START_RUNS, WRITE_KEY),
+    of_runs("GET runs", READ_RUNS),
+    of_runs("GET run?id=done", READ_RUNS, reads=True),
+    of_runs("POST results", READ_RUNS, body="{ids: [done]}", reads=True),
+    of_worker("busy", "claim: {attempt: 1}", reads=True),
+    of_worker("busy", STEP % PUT, WRITE_KEY, case="a step's transaction by itself, such as a `put`"),
+    of_worker("parent", CHILD, START_CHILD, case="a step that starts a child"),
+    of_runs("POST signal", START_RUNS, body="{id: busy, name: paid}"),
+    of_runs("POST cancel", START_RUNS, body="{id: busy}"),
+    of_runs("POST resume", READ_RUNS, MEND_RUNS, body="{id: parent}"),
+    of_runs("POST advance", READ_RUNS, MEND_RUNS, body="{by_ms: 1}"),
+    of_runs("POST delete", READ_RUNS, MEND_RUNS, body="{id: done}"),
     # Partitions.
     row("GET ~/provisional", COPY),
     row("GET ~/provisional/{id}", VISIBLE),

@@ -1,5 +1,6 @@
 """The permissions in the rows of the matrix: the grants that give each permission, and similar grants that do not."""
 
+import itertools
 from dataclasses import dataclass
 
 # A grant's fields in the HTTP API.
@@ -137,3 +138,16 @@ ADMIN_OR_OPERATE = Permission(
     "`admin` or `operate`", ADMIN.sufficient + OPERATE.sufficient, (all_names("default"), elsewhere("operate"))
 )
 ROOT = Permission("the role `root`", (ROOT_ROLE,), ((grant("admin", "*"), *all_names("*"), *elsewhere()),))
+
+# A durable function. Its queue's stream and group have the same name.
+FUNCTION, QUEUE = "shop.order", "_runs.shop.order"
+READ_RUNS, START_RUNS = (on(action, "streams", QUEUE, "the stream `_runs.FUNCTION`") for action in ("read", "write"))
+READ_RUN_GROUP, WRITE_RUN_GROUP, MEND_RUNS = (
+    on(action, "groups", QUEUE, "the group `_runs.FUNCTION`") for action in ("read", "write", "manage")
+)
+WORK_ON_RUNS = READ_RUNS, READ_RUN_GROUP, WRITE_RUN_GROUP
+START_OR_WORK = Permission(
+    "the permissions of `start` or of `work`",
+    (START_RUNS.sufficient[0], tuple(need.sufficient[0][0] for need in WORK_ON_RUNS)),
+    (all_names("default", *itertools.product(("write", "all"), ("streams", "groups"))), elsewhere()),
+)

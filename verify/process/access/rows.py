@@ -12,7 +12,7 @@ from fixture import with_users
 from harness.api_clients import Login
 from harness.cluster import APIS
 from harness.ports import PEER, REDIS_CLUSTER
-from permissions import GROUP, KEY, LEASED_KEY, LOCK, NEIGHBOUR_KEYSPACE, OTHER_KEY, STREAM, Permission
+from permissions import FUNCTION, GROUP, KEY, LEASED_KEY, LOCK, NEIGHBOUR_KEYSPACE, OTHER_KEY, QUEUE, STREAM, Permission
 
 # The value of keys and records. No request contains it.
 MARKER = "marker-value-of-the-shop"
@@ -79,6 +79,22 @@ class Shop:
         with harness.check("locks"):
             lock = self.admin("POST", f"{DEFAULT}/locks/{LOCK}", {"lease": f"{LOCK_LEASE:x}", "value": MARKER})
             self._numbers |= {"$fence": lock["token"], "$etcd_fence": lock["token"] + 1}
+
+    def stock_runs(self) -> None:
+        """The run `done` is completed. The runs `busy` and `parent` are running."""
+        path, marker = f"{DEFAULT}/functions/{FUNCTION}", json.dumps(MARKER)
+        self.admin("PUT", f"{DEFAULT}/functions/{FOREIGN}")
+        jobs = {}
+        for run in "done", "busy", "parent":
+            self.admin("POST", f"{path}/start", {"runs": [{"id": run, "input": marker}]})
+            # No lease ends during the test, since the log must show that denied calls change nothing.
+            take = {"streams": [QUEUE], "max": 1, "lease_ms": 1_800_000}
+            (job,) = self.admin("POST", f"{DEFAULT}/groups/{QUEUE}/work", take)["jobs"]
+            jobs[run] = {"id": run, "offset": job["offset"], "token": job["token"]}
+            self.admin("POST", f"{path}/work", {"operations": [jobs[run] | {"claim": {"attempt": 1}}]})
+            self._numbers |= {f"${run}_offset": job["offset"], f"${run}_token": job["token"]}
+        end = {"commit": {"sequence": 1, "end": True, "result": marker}}
+        self.admin("POST", f"{path}/work", {"operations": [jobs["done"] | end]})
 
     def set_number(self, placeholder: str, number: int) -> None:
         self._numbers[placeholder] = number

@@ -35,11 +35,13 @@ pub enum BackgroundStep {
     StandbyCut,
     /// Watches the changes of a Redis database, for notifications and for clients' caches.
     RedisChanges,
+    /// Sweeps and counts the runs of durable functions.
+    Runs,
 }
 
 impl BackgroundStep {
     /// All steps, in the order of their declaration.
-    pub const ALL: [BackgroundStep; 15] = [
+    pub const ALL: [BackgroundStep; 16] = [
         Self::Dispatch,
         Self::DeadLetters,
         Self::JobKeys,
@@ -55,6 +57,7 @@ impl BackgroundStep {
         Self::KafkaGroups,
         Self::StandbyCut,
         Self::RedisChanges,
+        Self::Runs,
     ];
 
     /// The name in the log and in the metrics.
@@ -75,6 +78,7 @@ impl BackgroundStep {
             Self::KafkaGroups => "kafka_groups",
             Self::StandbyCut => "standby_cut",
             Self::RedisChanges => "redis_changes",
+            Self::Runs => "runs",
         }
     }
 }

@@ -106,6 +106,10 @@ impl Call {
         &self.state.api.turnstiles
     }
 
+    pub(super) fn runs(&self) -> &gateway::runs::Runs {
+        self.state.runs()
+    }
+
     pub(super) fn options(&self) -> &Options {
         &self.options
     }
@@ -298,7 +302,7 @@ pub(super) fn text(name: Vec<u8>) -> Result<String, HttpProblem> {
 }
 
 /// The error for a step of a request with several steps. It has no precondition, so a conflict gets 409.
-pub(super) fn of_problem(problem: Problem) -> HttpProblem {
+pub(crate) fn of_problem(problem: Problem) -> HttpProblem {
     match problem.code {
         ErrorCode::Conflict => HttpProblem::from(problem).with_status(StatusCode::CONFLICT),
         _ => problem.into(),

@@ -1,4 +1,4 @@
-//! Streams and consumer groups.
+//! Streams, consumer groups, and the jobs and durable functions that build on them.
 
 mod append;
 mod call;
@@ -6,6 +6,7 @@ mod contracts;
 mod delayed;
 mod delivery;
 mod fields;
+mod functions;
 mod groups;
 mod jobs;
 mod json;
@@ -16,8 +17,9 @@ mod schedules;
 use serde_json::json;
 use stream::limits;
 
-pub(super) use call::refused;
+pub(super) use call::{of_problem, refused};
 pub(super) use delayed::{fit_delays, move_change, put_change};
+pub(super) use functions::new_run;
 pub(super) use json::{new_record, position_of};
 pub(super) use schedules::schedule_change;
 
@@ -68,6 +70,7 @@ pub(super) fn routes() -> Vec<Route> {
         jobs::routes(),
         delayed::routes(),
         schedules::routes(),
+        functions::routes(),
     ];
     modules.into_iter().flatten().collect()
 }

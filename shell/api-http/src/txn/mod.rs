@@ -2,15 +2,21 @@
 
 mod answer;
 mod request;
+mod starts;
 
 pub(super) use request::{bytes, invalid_field, parse_object};
+pub(super) use starts::of_step;
 
 use axum::{
     body::Body,
     http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
-use gateway::NodeHandle;
+use futures_util::FutureExt;
+use gateway::{
+    NodeHandle,
+    runs::{RunCaller, Runs},
+};
 use keyspace::{Command, IdempotencyKey, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
 use quorate_api::txn::{Txn, TxnAnswer};
@@ -74,10 +80,12 @@ async fn post(
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let (txn, on_streams) = request::parse(&document.bytes)?;
     let transaction = Transaction { txn, on_streams, idempotency_key, remembers_success };
-    let (request, form) = transaction.prepare(&node, keyspace, options)?;
+    let (request, form, starter) =
+        transaction.prepare((&node, state.runs()), keyspace, options, deadline).await?;
     let time_limit = deadline.saturating_duration_since(Instant::now());
-    let (answer, receipt) =
-        form.answer(node.request_with_room(request, document.bytes.len(), time_limit).await)?;
+    let running =
+        starter.as_ref().unwrap_or(&node).request_with_room(request, document.bytes.len(), time_limit);
+    let (answer, receipt) = form.answer(running.await)?;
     Ok(receipt::json(StatusCode::OK, answer, &receipt))
 }
 
@@ -100,22 +108,34 @@ impl Transaction {
         Ok(Transaction { txn, on_streams, idempotency_key: Some(key), remembers_success: false })
     }
 
-    /// Checks the limits, and returns the request for the node.
-    pub(crate) fn prepare(
+    /// Checks the limits, and returns the request for the node. If it starts runs, only the returned handle may send it.
+    pub(crate) async fn prepare(
         self,
-        node: &NodeHandle,
+        (node, runs): (&NodeHandle, &Runs),
         keyspace: String,
         options: Options,
-    ) -> Result<(Request, AnswerForm), HttpProblem> {
-        let Transaction { mut txn, on_streams, idempotency_key, remembers_success } = self;
+        deadline: Instant,
+    ) -> Result<(Request, AnswerForm, Option<NodeHandle>), HttpProblem> {
+        let Transaction { mut txn, mut on_streams, idempotency_key, remembers_success } = self;
         txn.validate()?;
         on_streams.check_commits()?;
+        if remembers_success
+            && (idempotency_key.is_none() || !txn.otherwise.is_empty() || !on_streams.otherwise.is_empty())
+        {
+            let message = "remember=success needs an Idempotency-Key, and an empty `else`";
+            let problem = HttpProblem::invalid(message, "correct the request, or omit the parameter");
+            return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
+        }
+        let mut starter = None;
+        if let Some(first) = on_streams.starts.first() {
+            let caller =
+                RunCaller { runs, node: node.clone(), keyspace: &keyspace, options: &options, deadline };
+            // Boxed, so that the future of other transactions stays small.
+            starts::merge(&caller, &mut txn, &on_streams).boxed().await?;
+            starter = Some(caller.starter(&first.function));
+        }
+        let (node, starts) = (starter.as_ref().unwrap_or(node), std::mem::take(&mut on_streams.starts));
         if remembers_success {
-            if idempotency_key.is_none() || !txn.otherwise.is_empty() || !on_streams.otherwise.is_empty() {
-                let message = "remember=success needs an Idempotency-Key, and an empty `else`";
-                let problem = HttpProblem::invalid(message, "correct the request, or omit the parameter");
-                return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
-            }
             txn.remember_success();
         }
         let op = match on_streams.command() {
@@ -136,7 +156,7 @@ impl Transaction {
             (_, op) => op,
         };
         let under_key = matches!(op, Op::Once(..));
-        Ok((Request { keyspace, op, options }, AnswerForm { txn, on_streams, under_key }))
+        Ok((Request { keyspace, op, options }, AnswerForm { txn, on_streams, starts, under_key }, starter))
     }
 }
 
@@ -144,6 +164,7 @@ impl Transaction {
 pub(crate) struct AnswerForm {
     txn: keyspace::Txn,
     on_streams: request::StreamPart,
+    starts: Vec<starts::Start>,
     under_key: bool,
 }
 
@@ -153,7 +174,7 @@ impl AnswerForm {
         self,
         answered: Result<Reply, Problem>,
     ) -> Result<(TxnAnswer, Receipt), HttpProblem> {
-        let AnswerForm { txn, on_streams, under_key } = self;
+        let AnswerForm { txn, on_streams, starts, under_key } = self;
         let Reply { body, receipt } = answered.map_err(|problem| match under_key {
             true => HttpProblem::from(problem).under_key(),
             false => problem.into(),
@@ -174,7 +195,8 @@ impl AnswerForm {
         match outcome {
             TxnOutcome::Done { revision, succeeded, results } => {
                 let answer = answer::of(&txn, (revision, &mod_revisions), succeeded, results, &receipt)
-                    .and_then(|answer| answer::with_streams(answer, on_streams.branch(succeeded), appended));
+                    .and_then(|answer| answer::with_streams(answer, on_streams.branch(succeeded), appended))
+                    .and_then(|answer| starts::in_answer(answer, &starts));
                 Ok((answer.ok_or_else(unexpected)?, receipt))
             }
             TxnOutcome::Refused { refusal, .. } => {

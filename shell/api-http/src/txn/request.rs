@@ -7,6 +7,7 @@ use std::fmt;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use keyspace::{Compare, KeyRange, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, prefix_range};
 use quorate_api::{
+    runs::TxnStart,
     streams::PutScheduleRequest,
     strict::{Object, integer},
     txn::{
@@ -20,14 +21,17 @@ use types::limits::RANGE_ITEMS_MAX;
 
 pub(super) use streams::{Steps, StreamPart};
 
+use super::starts::Start;
 use crate::{
     HttpProblem, leases, list,
-    streams::{move_change, put_change, schedule_change},
+    streams::{move_change, new_run, put_change, schedule_change},
 };
 
 enum Operation {
     OnKeys(TxnOp),
     OnStream(TxnStep),
+    /// The function, and both parts of a start.
+    Start(String, TxnOp, TxnStep),
 }
 
 /// Bytes as text or in base64.
@@ -57,19 +61,24 @@ pub(super) fn txn(document: api::Txn, path: &str) -> Result<(Txn, StreamPart), H
             None => compares.push(compare(condition, &path)?),
         }
     }
-    let branch = |name: &str, steps: Vec<api::TxnOp>, on_streams: &mut Steps| {
+    let mut starts = Vec::new();
+    let mut branch = |name: &str, steps: Vec<api::TxnOp>, on_streams: &mut Steps| {
         let mut on_keys = Vec::new();
         for (number, step) in steps.into_iter().enumerate() {
             match op(step, &format!("{path}{name}[{number}]"))? {
                 Operation::OnKeys(op) => on_keys.push(op),
                 Operation::OnStream(step) => on_streams.push((number, step)),
+                Operation::Start(function, op, step) => {
+                    on_streams.push((number, step));
+                    starts.push(Start { is_in_then: name == "then", position: number, function, op });
+                }
             }
         }
         Ok::<_, HttpProblem>(on_keys)
     };
     let then = branch("then", document.then, &mut streams.then)?;
     let otherwise = branch("else", document.otherwise, &mut streams.otherwise)?;
-    Ok((Txn { compares, then, otherwise }, streams))
+    Ok((Txn { compares, then, otherwise }, StreamPart { starts, ..streams }))
 }
 
 fn compare(condition: TxnCompare, path: &str) -> Result<Compare, HttpProblem> {
@@ -126,6 +135,10 @@ fn op(step: api::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
         }
         api::TxnOp::CommitOffset(commit) => return Ok(Operation::OnStream(streams::commit(commit))),
         api::TxnOp::Ack(ack) => return Ok(Operation::OnStream(streams::ack(ack))),
+        api::TxnOp::Start(TxnStart { function, run }) => {
+            let (op, step) = runs::start_in_txn(&function, new_run(run))?;
+            return Ok(Operation::Start(function, op, step));
+        }
         api::TxnOp::PutDelayed(api::TxnPutDelayed { stream, name, record, if_waiting }) => {
             let change = put_change(name, record, if_waiting, &format!("{path}.put_delayed.record"))?;
             return Ok(Operation::OnStream(TxnStep::Delayed { stream, change }));
@@ -204,7 +217,7 @@ fn op(step: api::TxnOp, path: &str) -> Result<Operation, HttpProblem> {
             if streams.command().is_some() {
                 return Err(invalid_field(
                     &format!("{path}.txn"),
-                    "only the outermost transaction can use streams",
+                    "only the outermost transaction can use streams, or start runs",
                 ));
             }
             TxnOp::Txn(nested)

@@ -119,6 +119,14 @@ impl Pass {
         })
     }
 
+    /// Checks the own permissions of a request that is sent as a part of another, which has other permissions.
+    pub(crate) async fn check_ahead(&self, request: &Request, deadline: Instant) -> Result<(), Problem> {
+        let contract = self.gate.link.view().contract(&request.keyspace);
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        self.gate.access.require(&self.caller, calls::strictness(request, contract), time_left).await?;
+        self.check_request(request, contract, deadline).await
+    }
+
     /// Adds the caller's grants to the revocation of a lease, since a key can be bound to the lease after the check.
     fn restrict_revocation(&self, request: &mut Request) -> Result<(), Problem> {
         if let Op::Command(Command::Lease(command)) | Op::Once(_, Command::Lease(command)) = &mut request.op

@@ -42,6 +42,7 @@ pub use limits::ConnectionPermit;
 pub(crate) use needs::first_name;
 pub(crate) use needs::visit_needs;
 pub use removals::KeyspaceRemovals;
+pub(crate) use sizes::of_op as bytes_of;
 pub use watches::{PermittedWatch, WatchHandle, WatchSet};
 
 use crate::{

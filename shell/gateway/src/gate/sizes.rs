@@ -9,7 +9,7 @@ use node::{Op, RedisAnswer, RedisOp, ReplyBody, ScriptOp, cuts::CutReply};
 use storage::Row;
 use values::codec::{encode_operations, encode_shown};
 
-pub(super) fn of_op(op: &Op) -> usize {
+pub(crate) fn of_op(op: &Op) -> usize {
     match op {
         Op::Command(command) | Op::Once(_, command) => of_command(command),
         Op::Query(Query::Get { key } | Query::Value { key, .. }) => key.len(),

@@ -104,7 +104,7 @@ impl NodeStreams {
 
     /// Creates a sequence for the leader's own work. It reads the local replica, and does not count against the
     /// contract's request rate.
-    pub(super) fn of_leader(node: &NodeHandle, budget: &FetchBudget, group: &GroupStatus) -> NodeStreams {
+    pub(crate) fn of_leader(node: &NodeHandle, budget: &FetchBudget, group: &GroupStatus) -> NodeStreams {
         let options = Options { read: Some(Read::Causal), ack: Some(Ack::Quorum), ..Options::default() };
         let streams = NodeStreams::new(node.unpaced(), budget.clone(), group.keyspace.clone(), options);
         NodeStreams { term: Some(group.term), ..streams }

@@ -28,7 +28,7 @@ pub use turnstiles::{PlaceInLine, Turnstiles};
 use crate::NodeHandle;
 
 /// The groups that this node leads and that can have streams.
-fn led<'a>(node: &NodeHandle, status: &'a NodeStatus) -> Vec<&'a GroupStatus> {
+pub(crate) fn led<'a>(node: &NodeHandle, status: &'a NodeStatus) -> Vec<&'a GroupStatus> {
     status
         .groups
         .iter()

@@ -65,8 +65,12 @@ impl Transactions {
         let (mut valid, mut results) = (Vec::new(), Vec::new());
         for (place, (transaction, traceparent)) in self.parsed.into_iter().enumerate() {
             let traced = traceparent.map(|parent| node.on_behalf_of(node.caller().in_trace(&parent)));
-            match transaction.prepare(node, call.keyspace().to_owned(), call.options().clone()) {
-                Ok((request, form)) => valid.push(Prepared { place, request, form, traced }),
+            let by = (traced.as_ref().unwrap_or(node), call.runs());
+            match transaction.prepare(by, call.keyspace().to_owned(), call.options().clone(), deadline).await
+            {
+                Ok((request, form, starter)) => {
+                    valid.push(Prepared { place, request, form, own: starter.or(traced) })
+                }
                 Err(problem) => results.push((place, Err(problem.after_effects(sender.is_open)))),
             }
         }
@@ -83,8 +87,8 @@ struct Prepared {
     place: usize,
     request: Request,
     form: AnswerForm,
-    /// The node for the transaction's own `traceparent`.
-    traced: Option<NodeHandle>,
+    /// The handle for the transaction's own `traceparent`, or for its starts of runs.
+    own: Option<NodeHandle>,
 }
 
 /// Returns the merged transaction, its members, and the other transactions.
@@ -98,8 +102,8 @@ fn merge(
         return (None, members, all);
     };
     let (mut merger, mut are_members) = (Merger::new(contract.sharding()), Vec::new());
-    for Prepared { request, traced, .. } in &all {
-        let may_merge = traced.as_ref().unwrap_or(node).may_merge(request);
+    for Prepared { request, own, .. } in &all {
+        let may_merge = own.as_ref().unwrap_or(node).may_merge(request);
         are_members
             .push(may_merge && matches!(&request.op, Op::Once(key, command) if merger.add(key, command)));
     }
@@ -156,11 +160,11 @@ impl Sender<'_> {
     }
 
     async fn alone(self, prepared: Prepared) -> (usize, TransactionResult) {
-        let Prepared { place, request, form, traced } = prepared;
-        let trace = traced.as_ref().and_then(|node| node.caller().trace());
+        let Prepared { place, request, form, own } = prepared;
+        let trace = own.as_ref().and_then(|node| node.caller().trace());
         let span = trace.map_or_else(Span::none, |trace| trace.span());
         let time_limit = self.deadline.saturating_duration_since(Instant::now());
-        let running = traced.as_ref().unwrap_or(self.node).request_with_room(request, self.bytes, time_limit);
+        let running = own.as_ref().unwrap_or(self.node).request_with_room(request, self.bytes, time_limit);
         // Only an error with a receipt was decided after the earlier attempts under the same key.
         let result = form.answer(running.instrument(span).await).map_err(|problem| {
             let is_open = self.is_open && problem.receipt().is_none();

@@ -8,7 +8,7 @@ use quorate_api::{
 use stream::{JobToken, NewRecord, OffsetCompare, Partition, Relation, TxnPart, TxnStep};
 
 use super::invalid_field;
-use crate::{HttpProblem, streams::new_record};
+use crate::{HttpProblem, streams::new_record, txn::starts::Start};
 
 /// The part of a transaction that concerns streams.
 #[derive(Debug, Default)]
@@ -16,6 +16,8 @@ pub(in crate::txn) struct StreamPart {
     pub(super) compares: Vec<OffsetCompare>,
     pub(super) then: Steps,
     pub(in crate::txn) otherwise: Steps,
+    /// The starts of runs, whose appends are among the steps.
+    pub(in crate::txn) starts: Vec<Start>,
 }
 
 /// Operations, each with its position in the branch.
