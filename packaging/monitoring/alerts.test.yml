@@ -430,6 +430,45 @@ tests:
               summary: group g reads no further keys of mail in keyspace shop, so new jobs wait behind the backlog
       - { alertname: QuorateJobLabelsFull, eval_time: 11m }
 
+  - name: failed runs are reported, also the first of a series, and completed runs are not
+    interval: 1m
+    input_series:
+      - series: 'quorate_runs_ended_total{instance="a", keyspace="shop", function="order", state="failed"}'
+        values: 0x19 2x20
+      - series: 'quorate_runs_ended_total{instance="b", keyspace="shop", function="mail", state="failed"}'
+        values: _x20 1x20
+      - series: 'quorate_runs_ended_total{instance="a", keyspace="shop", function="busy", state="completed"}'
+        values: 0+90x40
+    alert_rule_test:
+      - { alertname: QuorateRunsFail, eval_time: 19m }
+      - alertname: QuorateRunsFail
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: { severity: warning, keyspace: shop, function: order }
+            exp_annotations:
+              summary: runs of order in keyspace shop have just failed
+          - exp_labels: { severity: warning, keyspace: shop, function: mail }
+            exp_annotations:
+              summary: runs of mail in keyspace shop have just failed
+      - { alertname: QuorateRunsFail, eval_time: 37m }
+
+  - name: overdue runs are reported across an election until they continue
+    interval: 1m
+    input_series:
+      - series: 'quorate_runs_overdue{instance="a", keyspace="shop", function="order"}'
+        values: 3x4 stale
+      - series: 'quorate_runs_overdue{instance="b", keyspace="shop", function="order"}'
+        values: _x5 3x7 0x4
+    alert_rule_test:
+      - { alertname: QuorateRunsStuck, eval_time: 9m }
+      - alertname: QuorateRunsStuck
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, keyspace: shop, function: order }
+            exp_annotations:
+              summary: 3 runs of order in keyspace shop still wait after their time
+      - { alertname: QuorateRunsStuck, eval_time: 16m }
+
   - name: dead letters are reported across an election until they are returned
     interval: 1m
     input_series:

@@ -308,6 +308,29 @@ groups:
             group {{ $labels.consumer_group }} has {{ $value }} dead jobs of {{ $labels.stream }} in keyspace
             {{ $labels.keyspace }}
 
+      - alert: QuorateRunsFail
+        # A node's series can begin with its first failure, which `increase` would miss.
+        expr: |
+          sum by (keyspace, function) (
+            increase(quorate_runs_ended_total{state="failed"}[15m]) > 0
+            or (
+              quorate_runs_ended_total{state="failed"} > 0
+              unless last_over_time(quorate_runs_ended_total{state="failed"}[1h] offset 15m)
+            )
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: "runs of {{ $labels.function }} in keyspace {{ $labels.keyspace }} have just failed"
+
+      - alert: QuorateRunsStuck
+        # Only a leader has the series. The range bridges an election.
+        expr: max by (keyspace, function) (max_over_time(quorate_runs_overdue[2m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $value }} runs of {{ $labels.function }} in keyspace {{ $labels.keyspace }} still wait after their time
+
       - alert: QuorateJobsStayDying
         expr: max by (keyspace, consumer_group, stream) (quorate_jobs{state="dying"}) > 0
         for: 15m

@@ -94,7 +94,7 @@ class Prometheus:
 
 
 def prepare(cluster: Cluster, issuer: ScriptedIssuer) -> None:
-    """Creates a keyspace of each kind, an issuer, a reservation, a delayed record, and two groups that stay behind."""
+    """Creates a keyspace of each kind, an issuer, a reservation, a delayed record, a function, and two late groups."""
     for node in range(NODES):
         for name, contract in CONTRACTS.items():
             cluster.admin("PUT", f"{SPACES}/{name}", contract, node)
@@ -111,6 +111,7 @@ def prepare(cluster: Cluster, issuer: ScriptedIssuer) -> None:
     ):
         programs.prepare([cluster.binary, *line.split(), *connection, "--timeout-ms", "20s"])
     cluster.admin("POST", f"{SPACES}/default/groups/packers/work", {"streams": ["orders"], "max": 1})
+    cluster.admin("PUT", f"{SPACES}/default/functions/order")
 
 
 def send_load(cluster: Cluster, dice: Random) -> None:
