@@ -243,6 +243,42 @@ pub struct Lag {
     pub keyspace: Option<String>,
 }
 
+/// Start a run of a durable function.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StartRun {
+    /// The function.
+    pub function: String,
+    /// ID of the run. A start sent again under the same ID starts no second run. Default: a generated ID, which the
+    /// response contains.
+    pub id: Option<String>,
+    /// The function's argument, as JSON text. A string needs its double quotes.
+    pub input: Option<String>,
+    /// A key for limits and lists, such as a customer.
+    pub key: Option<String>,
+    /// The keyspace. Default: the server's keyspace.
+    pub keyspace: Option<String>,
+}
+
+/// Look up a run.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FollowRun {
+    /// The function.
+    pub function: String,
+    /// ID of the run.
+    pub id: String,
+    /// Time to wait at most for the end of the run, in milliseconds, 0 to 30000.
+    #[serde(default)]
+    #[schemars(range(min = 0, max = WAIT_MS_MAX))]
+    pub wait_ms: u64,
+    /// Number of the first step to list, such as `next` of the previous response.
+    #[serde(default)]
+    pub from_step: u32,
+    /// The keyspace. Default: the server's keyspace.
+    pub keyspace: Option<String>,
+}
+
 /// Explain a receipt or an error code.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

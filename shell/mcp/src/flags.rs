@@ -12,13 +12,13 @@ Examples:
   quorate mcp --token-file planner.token
 
 The command serves the Model Context Protocol on standard input and output. An agent's program starts one process for
-each agent. docs/reference/agents.md describes the tools for keys and streams.
+each agent. docs/reference/agents.md describes the tools for keys, streams and runs.
 The agent has the permissions of the login, which the cluster enforces.")]
 pub struct Mcp {
     /// Name of the agent in the ledger and in the list of lost writes
     #[arg(long, default_value = "agent", value_name = "NAME", value_parser = name)]
     pub agent: String,
-    /// Reject writes and appends
+    /// Reject writes, appends and starts of runs
     #[arg(long)]
     pub read_only: bool,
     /// Calls per minute that the agent may make; it may use all of them at once

@@ -12,6 +12,7 @@ mod cluster;
 mod flags;
 mod pages;
 mod reads;
+mod runs;
 mod schemas;
 mod streams;
 mod tools;

@@ -17,13 +17,13 @@ use serde_json::{Value, json};
 
 use super::{
     arguments::{
-        Append, Differences, Explain, Lag, List, ListStreams, Outcome, Read, ReadMany, ReadStream, Watch,
-        Write,
+        Append, Differences, Explain, FollowRun, Lag, List, ListStreams, Outcome, Read, ReadMany, ReadStream,
+        StartRun, Watch, Write,
     },
     budget::Budget,
     cluster::{Cluster, describe_change_error, describe_read_error},
     pages::{self, Page, RESPONSE_BYTES_MAX, message_bytes, without_nulls},
-    reads, schemas, streams, watch, words, write,
+    reads, runs, schemas, streams, watch, words, write,
 };
 use crate::Mcp;
 
@@ -33,7 +33,8 @@ write an idempotency_key of your own if you may have to repeat it, and if_revisi
 Leaderless keyspaces have neither, and only Raft keyspaces, the default, can be watched. A \
 hint in a response says how to use fewer calls. A response with a warning is from a node without a majority: its data \
 may be old, and a provisional write is not done until the tool outcome says so. Streams are ordered logs of \
-records: append adds records, and read_stream reads them or waits for them.";
+records: append adds records, and read_stream reads them or waits for them. start_run starts a durable function, and \
+follow_run waits for its result.";
 /// Longest wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 30_000;
 /// Largest difference that `outcome` returns whole. It leaves room for the other fields.
@@ -245,6 +246,22 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn lag(&self, Parameters(arguments): Parameters<Lag>) -> ToolResult {
         let work = streams::lag(self.handle(arguments.keyspace.as_deref()), &arguments);
+        self.within_budget(async { work.await.map_err(describe_read_error) }).await
+    }
+
+    /// Start a run of a durable function, which the cluster's workers continue after any crash. Calls with the same id
+    /// start one run. follow_run returns its result.
+    #[tool(annotations(destructive_hint = false))]
+    async fn start_run(&self, Parameters(arguments): Parameters<StartRun>) -> ToolResult {
+        let id = self.begin_change(arguments.id.clone())?;
+        self.end_change(runs::start(self.handle(arguments.keyspace.as_deref()), &arguments, &id).await)
+    }
+
+    /// Show the state, progress and steps of a run, or wait for its end. The run has ended if its state is completed,
+    /// failed or cancelled. Its result is JSON text.
+    #[tool(annotations(read_only_hint = true))]
+    async fn follow_run(&self, Parameters(arguments): Parameters<FollowRun>) -> ToolResult {
+        let work = runs::follow(self.handle(arguments.keyspace.as_deref()), &arguments);
         self.within_budget(async { work.await.map_err(describe_read_error) }).await
     }
 

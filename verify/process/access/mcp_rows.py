@@ -13,8 +13,10 @@ from permissions import (
     OTHER_KEY,
     READ_KEY,
     READ_RANGE,
+    READ_RUNS,
     READ_STREAM,
     SEE_GROUP,
+    START_RUNS,
     VISIBLE,
     WRITE_KEY,
     WRITE_STREAM,
@@ -83,9 +85,11 @@ ROWS = [
     row("append", "stream: shop.orders, records: [{value: new}]", WRITE_STREAM),
     row("lag", "group: shop.billing", SEE_GROUP),
     row("lag", "", VISIBLE, filters=True, case="without a group"),
+    row("start_run", "function: shop.order, id: new", START_RUNS),
+    row("follow_run", "function: shop.order, id: done", READ_RUNS, reads=True),
     row("explain", "code: CONFLICT"),
 ]
 
 INTRODUCTION = "The tools of `quorate mcp` have the permissions of the user whose token is in `--token-file`."
 
-API = Api("MCP", INTRODUCTION, ROWS, calls)
+API = Api("MCP", INTRODUCTION, ROWS, calls, Shop.stock_runs)

@@ -41,7 +41,7 @@ async def call(session, tool, **arguments):
 async def tools(session):
     listed = {tool.name for tool in (await session.list_tools()).tools}
     for_keys = {"read", "read_many", "list", "watch", "write", "outcome", "differences", "explain"}
-    assert listed == for_keys | {"list_streams", "read_stream", "append", "lag"}, listed
+    assert listed == for_keys | {"list_streams", "read_stream", "append", "lag", "start_run", "follow_run"}, listed
 
 
 async def write_and_read(session):
@@ -113,6 +113,19 @@ async def streams(session):
     assert (await call(session, "lag", group="workers"))["lag"] == 2
     _, why = await call(session, "append", stream="none", records=records)
     assert why.startswith("STREAM_NOT_FOUND") and "[applied: no]" in why, why
+
+
+async def runs(session: ClientSession) -> None:
+    run = {"function": "plan", "id": "trip"}
+    for created in (True, False):
+        started = await call(session, "start_run", input='{"to": "Oslo"}', **run)
+        assert (started["created"], started["run"]["state"]) == (created, "queued"), started
+    followed = await call(session, "follow_run", wait_ms=100, **run)
+    assert (followed["run"]["state"], followed["steps"]) == ("queued", []), followed
+    _, why = await call(session, "start_run", function="plan", input="Oslo")
+    assert "`input` is not JSON" in why, why
+    _, why = await call(session, "follow_run", function="plan", id="none")
+    assert why.startswith("KEY_NOT_FOUND"), why
 
 
 async def schemas(session: ClientSession) -> None:
@@ -224,13 +237,15 @@ async def only_reads(session):
     assert refused == "refused" and "read-only access" in why
     refused, why = await call(session, "append", stream="tasks", records=[{"value": "more"}])
     assert refused == "refused" and "read-only access" in why
+    refused, why = await call(session, "start_run", function="plan")
+    assert refused == "refused" and "read-only access" in why
     assert (await call(session, "read_stream", stream="tasks"))["high_watermark"] == 2
 
 
 async def main():
     few = ["--calls-per-minute", str(CALLS_PER_MINUTE)]
     for flags, checks in [
-        ([], [tools, write_and_read, read_what_is_named, watch, hints, shards_and_session, streams]),
+        ([], [tools, write_and_read, read_what_is_named, watch, hints, shards_and_session, streams, runs]),
         (["--bytes-per-minute", "10"], [bytes_of_records]),
         (["--bytes-per-minute", "1GiB", "--timeout-ms", "30s"], [schemas, leaderless, pages_of_changes, large_values]),
         (["--bytes-per-minute", str(BYTES_PER_MINUTE)], [parallel_reads]),
