@@ -142,7 +142,8 @@ def test_a_mistake_fails_only_its_own_run(quorate_keyspace: Keyspace, quorate_se
         "not a valid name": lambda run: run.step("a\n", lambda step: pytest.fail("the step has run")),
         "value is not JSON": lambda run: run.step("a", lambda step: {1}),
         "result has 600002 bytes": lambda run: "x" * 600_000,
-        "INVALID_ARGUMENT": lambda run: run.start("a", "no such name"),
+        "INVALID_ARGUMENT": lambda run: run.start("a", "no such name").id,
+        "Child is not JSON": lambda run: run.start("a", "no such name"),
         "STREAM_NOT_FOUND": lambda run: run.transaction("a", lambda tx: tx.append("none", "x"), attempts=1),
     }
     function = quorate_keyspace.function("mistakes")(lambda run, _: mistakes.get(run.id, lambda run: "fine")(run))

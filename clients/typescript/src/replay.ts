@@ -277,7 +277,8 @@ export class Replay implements Run {
     const plan = { name, kind, body, isTransaction, attempts, backoffMs: waitMs('backoffMs', backoffMs) };
     const { value, isDue } = await this.#attempt(plan);
     if (undo) this.#undos.push({ ...plan, name: UNDO_PREFIX + name, kind: 'undo', body: undo, undoneValue: value });
-    if (isDue) await this.#claim.commit();
+    // A refusal of a later step must not drop this record, or a replay would miss the undo.
+    if (isDue || undo) await this.#claim.settle();
     return fromJson(value);
   }
 
@@ -369,9 +370,12 @@ export class Replay implements Run {
     const claim = this.#claim;
     if (claim.ending) return;
     const error = claim.refusal ?? thrown;
-    if (isObstacle(error, false)) throw error;
     claim.refusal = undefined;
     claim.forward.end(new Cancelled());
+    // The unsent steps go first, since their refusal must not prevent the error's record.
+    await claim.settle().catch(() => {});
+    claim.refusal = undefined;
+    if (isObstacle(error, false)) throw error;
     if (!(error instanceof Cancelled)) this.job[ATTEMPT]().report(error, this.job);
     const fields = { error: textOf(error), failed_step: error instanceof StepFailed ? error.step : undefined };
     if (this.#undos.length > 0) await claim.commit({ fields });

@@ -99,11 +99,12 @@ check('a mistake fails only its own run', async (shop) => {
     'value is not JSON': (run) => run.step('a', () => 1n),
     'result has 600002 bytes': () => 'x'.repeat(600_000),
     INVALID_ARGUMENT: (run) => run.start('a', 'no such name'),
+    'after a wrong child': (run) => run.start('a', 'no such name').then(() => Promise.reject(new Error(run.id))),
     STREAM_NOT_FOUND: (run) => run.transaction('a', (tx) => tx.append('none', 'x'), { attempts: 1 }),
   };
   const faulty = shop.function('mistakes', (run) => (mistakes[run.id] ?? (() => 'fine'))(run));
   await faulty.startMany([...Object.keys(mistakes), 'sound'].map((id) => ({ id })));
-  await faulty.worker().runUntilIdle({ concurrency: 9, onError() {} });
+  await faulty.worker().runUntilIdle({ concurrency: 10, onError() {} });
   assert.equal(await faulty.result('sound', NOW), 'fine');
   for (const id of Object.keys(mistakes)) {
     const { state, error } = await faulty.status(id);

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from quorate._models.errors import InvalidArgumentError, at_least, invalid, several, whole, wrong_type
+from quorate._models.errors import InvalidArgumentError, QuorateError, at_least, invalid, several, whole, wrong_type
 from quorate._models.jobs import error_text, is_obstacle
 from quorate._models.request import milliseconds
 from quorate._models.runs import (
@@ -267,7 +267,8 @@ class AsyncRun:
                 self._undos.append(
                     replace(plan, name=UNDO_PREFIX + name, kind="undo", function=undo, undone_value=value)
                 )
-            if is_due:
+            # A refusal of a later step must not drop this record, or a replay would miss the undo.
+            if is_due or (undo is not None and self._state.steps):
                 await self._commit()
         return from_text(value)
 
@@ -277,8 +278,7 @@ class AsyncRun:
         if self._is_recorded(plan.name):
             return state.records[plan.name]["value"], False
         self._check(is_new=is_new)
-        while state.steps or state.is_sending:
-            await self._exchange(lambda: state.commit() if state.steps else None)
+        await self._settle()
         self._check(is_new=is_new)
         if (dispatch := self._job._dispatch) is not None:
             with dispatch.lock:
@@ -357,6 +357,12 @@ class AsyncRun:
         if is_due:
             await self._commit()
 
+    async def _settle(self) -> None:
+        """Waits until all steps are recorded."""
+        state = self._state
+        while state.steps or state.is_sending:
+            await self._exchange(lambda: state.commit() if state.steps else None)
+
     async def _commit(self, last: dict[str, Any] | None = None, **fields: object) -> Operation:
         while True:
             if sent := await self._exchange(lambda: self._state.commit(last, **fields)):
@@ -403,6 +409,10 @@ class AsyncRun:
         state = self._state
         with self._lock:
             failure, state.refusal, state.is_stopping = state.refusal or failure, None, True
+        # The unsent steps go first, since their refusal must not prevent the error's record.
+        with contextlib.suppress(QuorateError):
+            await self._settle()
+        state.refusal = None
         self._check()
         if is_obstacle(failure, in_finish=False):
             raise failure
