@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
-use keyspace::{Command, Outcome, Query, QueryAnswer, TxnOutcome};
+use keyspace::{Command, KeyRange, Outcome, Query, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
 use runs::Store;
 use tokio::time::Instant;
@@ -81,12 +81,27 @@ impl NodeStore {
         }
     }
 
+    /// Counts a whole range in all shards, since the node counts in only one.
+    async fn count(&self, range: KeyRange, limit: u32) -> Result<QueryAnswer, Problem> {
+        let mut total = 0;
+        for shard in 0..self.sharding.shards {
+            let mut start = Some(range.start.clone());
+            while let Some(from) = start {
+                let query = Query::Count { range: KeyRange { start: from, end: range.end.clone() }, limit };
+                let answer = self.send(Op::Query(query), Some(shard)).await?.into_answer()?;
+                let QueryAnswer::Count { count, next, .. } = answer else { return Err(unexpected()) };
+                (total, start) = (total + count, next);
+            }
+        }
+        Ok(QueryAnswer::Count { revision: 0, count: total, next: None })
+    }
+
     /// Boxed, so that the futures of the crate `runs` stay small.
-    fn send(&self, op: Op) -> BoxFuture<'_, Result<ReplyBody, Problem>> {
+    fn send(&self, op: Op, shard: Option<u32>) -> BoxFuture<'_, Result<ReplyBody, Problem>> {
         Box::pin(async move {
             let (is_write, bytes) = (matches!(op, Op::Command(_)), bytes_of(&op));
             let sent = lock(&self.progress).session.clone();
-            let mut options = Options { session: sent.clone(), ..self.options.clone() };
+            let mut options = Options { session: sent.clone(), shard, ..self.options.clone() };
             if is_write {
                 options.read = None;
             } else {
@@ -123,11 +138,14 @@ impl Store for NodeStore {
     }
 
     async fn read(&self, query: Query) -> Result<QueryAnswer, Problem> {
-        self.send(Op::Query(query)).await?.into_answer()
+        match query {
+            Query::Count { range, limit } if self.sharding.shards > 1 => self.count(range, limit).await,
+            query => self.send(Op::Query(query), None).await?.into_answer(),
+        }
     }
 
     async fn write(&self, command: Command) -> Result<Outcome, Problem> {
-        self.send(Op::Command(command)).await?.into_outcome()
+        self.send(Op::Command(command), None).await?.into_outcome()
     }
 }
 
