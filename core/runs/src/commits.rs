@@ -34,8 +34,8 @@ pub(crate) fn check(commit: &Commit) -> Result<(), Problem> {
     check_count("steps", commit.steps.len(), limits::COMMIT_STEPS_MAX)?;
     commit.steps.iter().try_for_each(check_step)?;
     check_size("the progress", commit.progress.as_deref(), limits::PROGRESS_BYTES_MAX)?;
-    check_size("the result", commit.result.as_deref(), limits::VALUE_BYTES_MAX)?;
-    let name_bytes_max = limits::UNDO_PREFIX.len() + limits::NAME_BYTES_MAX;
+    check_size("the result", commit.result.as_deref(), limits::RUN_VALUE_BYTES_MAX)?;
+    let name_bytes_max = limits::UNDO_PREFIX.len() + limits::RUN_NAME_BYTES_MAX;
     check_size("failed_step", commit.failed_step.as_deref(), name_bytes_max)?;
     let (last, earlier) = (commit.steps.last(), &commit.steps[..commit.steps.len().saturating_sub(1)]);
     require(!earlier.iter().any(needs_answer), "only the last step can wait, or have an error")?;
@@ -65,12 +65,12 @@ pub(crate) fn check(commit: &Commit) -> Result<(), Problem> {
 fn check_step(step: &NewStep) -> Result<(), Problem> {
     let NewStep { name, kind, value, .. } = step;
     let prefix_bytes = if *kind == StepKind::Undo { limits::UNDO_PREFIX.len() } else { 0 };
-    check_name("a step's name", name, prefix_bytes + limits::NAME_BYTES_MAX)?;
+    check_name("a step's name", name, prefix_bytes + limits::RUN_NAME_BYTES_MAX)?;
     check_size(&format!("the value of the step {name:?}"), value.as_deref(), limits::STEP_BYTES_MAX)?;
     check_count("children in a gather", step.children.len(), limits::STEPS_MAX as usize)?;
     let refuse = |rule: String| Err(invalid(format!("the step {name:?} {rule}"), "correct the function"));
-    if step.delay_ms > Some(limits::DELAY_MS_MAX) {
-        return refuse(format!("waits for longer than the limit of {} ms", limits::DELAY_MS_MAX));
+    if step.delay_ms > Some(limits::RUN_DELAY_MS_MAX) {
+        return refuse(format!("waits for longer than the limit of {} ms", limits::RUN_DELAY_MS_MAX));
     }
     if step.attempts_max.is_some_and(|attempts| !(1..=limits::ATTEMPTS_MAX).contains(&attempts)) {
         return refuse(format!("needs 1 to {} attempts", limits::ATTEMPTS_MAX));
@@ -81,14 +81,14 @@ fn check_step(step: &NewStep) -> Result<(), Problem> {
     match kind {
         StepKind::Sleep if step.delay_ms.is_none() => refuse("needs the time of its sleep".to_owned()),
         StepKind::Child => {
-            limits::check_id_part("the name of a child's step", name, limits::NAME_BYTES_MAX)?;
+            limits::check_id_part("the name of a child's step", name, limits::RUN_NAME_BYTES_MAX)?;
             limits::check_function(step.function.as_deref().unwrap_or_default())?;
             check_arguments(value.as_deref(), step.key.as_deref())
         }
         _ => step
             .children
             .iter()
-            .try_for_each(|name| check_name("a child's name", name, limits::NAME_BYTES_MAX)),
+            .try_for_each(|name| check_name("a child's name", name, limits::RUN_NAME_BYTES_MAX)),
     }
 }
 

@@ -27,8 +27,8 @@ pub async fn signal<S: Store>(
     value: Option<String>,
 ) -> Result<(bool, State), Problem> {
     check_function(function)?;
-    check_name("the signal's name", name, limits::NAME_BYTES_MAX)?;
-    check_size("the signal", value.as_deref(), limits::VALUE_BYTES_MAX)?;
+    check_name("the signal's name", name, limits::RUN_NAME_BYTES_MAX)?;
+    check_size("the signal", value.as_deref(), limits::RUN_VALUE_BYTES_MAX)?;
     let signal = (name.to_owned(), value.unwrap_or_else(|| NULL.to_owned()));
     apply_one(store, (RunKeys::of(function, id), signal), set_signal).await
 }

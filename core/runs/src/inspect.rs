@@ -113,7 +113,7 @@ pub async fn show<S: Store>(
     after: Option<&str>,
 ) -> Result<Details, Problem> {
     check_function(function)?;
-    check_size("after", after, limits::UNDO_PREFIX.len() + limits::NAME_BYTES_MAX + 1)?;
+    check_size("after", after, limits::UNDO_PREFIX.len() + limits::RUN_NAME_BYTES_MAX + 1)?;
     let keys = RunKeys::of(function, id);
     let mut details = apply_one(store, (keys.clone(), ()), details).await?;
     if details.run.steps > 0 {

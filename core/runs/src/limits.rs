@@ -3,19 +3,19 @@
 use types::{ErrorCode, Problem};
 
 /// Longest name of a function, a step or a signal, in bytes. The names of all children fit into one read.
-pub const NAME_BYTES_MAX: usize = 128;
+pub const RUN_NAME_BYTES_MAX: usize = 128;
 /// Longest ID of a run that a client starts, in bytes.
 pub const ID_BYTES_MAX: usize = 255;
 /// Longest ID of a child, in bytes. It contains the names of all its ancestors.
 pub const CHILD_ID_BYTES_MAX: usize = 1_024;
 /// Longest key of a run, in bytes. Flow control keeps such a key unchanged.
-pub const KEY_BYTES_MAX: usize = stream::limits::JOB_KEY_BYTES_MAX;
+pub const RUN_KEY_BYTES_MAX: usize = stream::limits::JOB_KEY_BYTES_MAX;
 /// Longest `traceparent` of a run, in bytes. The current format has 55.
 pub const TRACEPARENT_BYTES_MAX: usize = 256;
 /// Largest value of a step, in bytes.
 pub const STEP_BYTES_MAX: usize = 1024 * 1024;
 /// Largest input, signal or result, in bytes. A child's result is written twice in one transaction.
-pub const VALUE_BYTES_MAX: usize = 512 * 1024;
+pub const RUN_VALUE_BYTES_MAX: usize = 512 * 1024;
 /// Largest progress, in bytes. Each commit writes it again.
 pub const PROGRESS_BYTES_MAX: usize = 1_024;
 /// Length up to which a run or a step keeps an error, in bytes.
@@ -29,7 +29,7 @@ pub const ATTEMPTS_DEFAULT: u32 = 5;
 /// Most attempts of a step.
 pub const ATTEMPTS_MAX: u32 = 1_000;
 /// Longest sleep, timeout or first backoff, in milliseconds: a century.
-pub const DELAY_MS_MAX: u64 = 100 * stream::limits::YEAR_S * 1_000;
+pub const RUN_DELAY_MS_MAX: u64 = 100 * stream::limits::YEAR_S * 1_000;
 /// Most runs of one request, and of one page.
 pub const RUNS_MAX: usize = 1_000;
 /// Most steps of one commit.
@@ -51,7 +51,7 @@ pub(crate) fn invalid(message: impl Into<String>, next_step: &str) -> Problem {
 /// # Errors
 /// `INVALID_ARGUMENT`, with the rule.
 pub fn check_function(name: &str) -> Result<(), Problem> {
-    check_name("the function's name", name, NAME_BYTES_MAX)?;
+    check_name("the function's name", name, RUN_NAME_BYTES_MAX)?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if name.bytes().all(is_allowed) && name != "." && name != ".." {
         return Ok(());

@@ -19,6 +19,8 @@ pub(crate) struct Terms {
     pub ended_before_ms: u64,
     /// Number of the run's children that are known to be deleted.
     pub cleared: u32,
+    /// Whether the run is only checked.
+    pub is_trial: bool,
 }
 
 pub(crate) enum Removal {
@@ -63,7 +65,20 @@ pub(crate) async fn delete_tree<S: Store>(
     ended_before_ms: u64,
     deleted: &mut u64,
 ) -> Result<Option<String>, Problem> {
-    let terms = Terms { ended_before_ms, cleared: 0 };
+    // The trial finds an unfinished descendant before any of its relatives is gone.
+    let trial = Terms { ended_before_ms, cleared: 0, is_trial: true };
+    match walk(store, root.clone(), trial, &mut 0).await? {
+        None => walk(store, root, Terms { is_trial: false, ..trial }, deleted).await,
+        kept => Ok(kept),
+    }
+}
+
+async fn walk<S: Store>(
+    store: &S,
+    root: RunKeys,
+    terms: Terms,
+    deleted: &mut u64,
+) -> Result<Option<String>, Problem> {
     let mut tasks = vec![Task::Delete(vec![(root, terms)])];
     while let Some(task) = tasks.pop() {
         let runs = match task {
@@ -99,6 +114,8 @@ pub(crate) fn remove(draft: &mut Draft<'_>, keys: &RunKeys, terms: &Terms) -> Pl
     if header.children > terms.cleared {
         return Ok(Removal::HasChildren(header.children));
     }
-    draft.remove(run)?;
+    if !terms.is_trial {
+        draft.remove(run)?;
+    }
     Ok(Removal::Deleted)
 }

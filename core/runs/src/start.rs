@@ -75,8 +75,8 @@ fn check(function: &str, run: &NewRun) -> Result<(), Problem> {
 }
 
 pub(crate) fn check_arguments(input: Option<&str>, key: Option<&str>) -> Result<(), Problem> {
-    key.map_or(Ok(()), |key| check_name("the run's key", key, limits::KEY_BYTES_MAX))?;
-    check_size("the input", input, limits::VALUE_BYTES_MAX)
+    key.map_or(Ok(()), |key| check_name("the run's key", key, limits::RUN_KEY_BYTES_MAX))?;
+    check_size("the input", input, limits::RUN_VALUE_BYTES_MAX)
 }
 
 /// Writes a run that does not exist, and appends its wakeup.

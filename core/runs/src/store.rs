@@ -18,7 +18,7 @@ pub trait Store {
     /// The wall clock, in milliseconds since 1970.
     fn wall_ms(&self) -> u64;
 
-    /// Answers a query with a strong read.
+    /// Answers a query with a strong read. A count may span shards.
     fn read(&self, query: Query) -> impl Future<Output = Result<QueryAnswer, Problem>>;
 
     /// Applies a command, which may span shards. It needs no idempotency key.

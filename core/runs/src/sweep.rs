@@ -56,7 +56,7 @@ async fn delete_old<S: Store>(
     ended_before_ms: u64,
     swept: &mut Swept,
 ) -> Result<(), Problem> {
-    let terms = Terms { ended_before_ms, cleared: 0 };
+    let terms = Terms { ended_before_ms, cleared: 0, is_trial: false };
     for state in [State::Completed, State::Cancelled, State::Failed] {
         let mut range = in_state_before(function, state, ended_before_ms);
         loop {

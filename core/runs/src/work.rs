@@ -85,7 +85,11 @@ fn decide(draft: &mut Draft<'_>, keys: &RunKeys, operation: &Operation) -> Plann
             commits::commit(draft, keys, operation, commit)
         }
         Action::StepsAfter(name) => {
-            check_size("steps_after", Some(name), limits::UNDO_PREFIX.len() + limits::NAME_BYTES_MAX + 1)?;
+            check_size(
+                "steps_after",
+                Some(name),
+                limits::UNDO_PREFIX.len() + limits::RUN_NAME_BYTES_MAX + 1,
+            )?;
             let header = draft.run(keys)?.ok_or_else(fenced)?.header;
             if !header
                 .owner
