@@ -32,6 +32,7 @@ mod redis_access;
 mod redis_programs;
 mod rejected_bodies;
 mod released;
+mod run_keys;
 mod runs;
 mod streams;
 mod support;

@@ -1,0 +1,118 @@
+//! Lists, deletions and the sweeper.
+
+use keyspace::Command;
+use runs::{Filter, NewRun, State, StepKind, StepState, Swept};
+use stream::{Change, Contract, JobAction};
+use types::ErrorCode;
+
+use crate::world::*;
+
+/// The IDs of all pages.
+fn listed(world: &World, filter: Filter) -> Vec<String> {
+    let (mut ids, mut after) = (Vec::new(), None);
+    loop {
+        let (page, next) =
+            done(runs::list(world, "order", Filter { after, limit: 2, ..filter.clone() })).unwrap();
+        ids.extend(page.into_iter().map(|run| run.id));
+        after = next;
+        if after.is_none() {
+            return ids;
+        }
+    }
+}
+
+#[test]
+fn lists_filter_by_state_and_key() {
+    let world = World::new();
+    for (id, key) in [("1", "{ann}"), ("2", "bob"), ("3", "{ann}"), ("4", "{ann}"), ("5", "bob")] {
+        done(runs::start(&world, "order", vec![NewRun { key: Some(key.to_owned()), ..new_run(id) }]))
+            .unwrap();
+        world.pass(1);
+    }
+    world.start("order2", "6");
+    done(runs::cancel(&world, "order", "4")).unwrap();
+    let (queued, of_ann) = (Some(State::Queued), || Some("{ann}".to_owned()));
+    assert_eq!(listed(&world, Filter::default()), ["5", "3", "2", "1", "4"]);
+    assert_eq!(listed(&world, Filter { state: queued, ..Filter::default() }), ["5", "3", "2", "1"]);
+    assert_eq!(listed(&world, Filter { key: of_ann(), ..Filter::default() }), ["4", "3", "1"]);
+    assert_eq!(listed(&world, Filter { key: of_ann(), state: queued, ..Filter::default() }), ["3", "1"]);
+
+    let (_, next) = done(runs::list(&world, "order", Filter { limit: 1, ..Filter::default() })).unwrap();
+    for after in [next, Some("zz".to_owned()), Some("ä".to_owned())] {
+        let foreign = Filter { after, limit: 1, ..Filter::default() };
+        assert_eq!(code(done(runs::list(&world, "order2", foreign))), ErrorCode::InvalidArgument);
+    }
+}
+
+#[test]
+fn only_runs_that_have_ended_are_deleted() {
+    let world = World::new();
+    world.start("order", "waits");
+    world.leave(&world.begin("order").0, with(step(StepKind::Wait, "address")));
+    let keys = world.keys();
+    done(runs::start(&world, "order", vec![NewRun { key: Some("ann".to_owned()), ..new_run("ends") }]))
+        .unwrap();
+    assert!(world.signal("ends", "unused", "1"));
+    world.leave(&world.begin("order").0, ending(value("only", "1")));
+    assert_eq!(code(done(runs::delete(&world, "order", "waits"))), ErrorCode::Conflict);
+
+    world.pass(7 * DAY_MS);
+    assert_eq!(world.sweep("order"), Swept::default());
+    world.pass(400 * DAY_MS);
+    assert_eq!(world.sweep("order"), Swept { deleted: 1, ..Swept::default() });
+    assert_eq!(world.keys(), keys);
+    assert!(!done(runs::delete(&world, "order", "ends")).unwrap());
+    assert!(world.signal("waits", "address", "1"));
+    assert_eq!(recorded(&world.begin("order").1, "address").state, StepState::Completed);
+    assert!(world.start("order", "ends"));
+}
+
+#[test]
+fn a_dead_wakeup_fails_its_run_until_it_is_resumed() {
+    let world = World::new();
+    world.start("order", "1");
+    let (job, _) = world.begin("order");
+    world.commit(&job, value("charge", "1"));
+    world.report(&job, JobAction::Reject { error: "out of memory".to_owned() });
+    assert_eq!(world.sweep("order").failed, 1);
+    assert_eq!(world.sweep("order"), Swept::default());
+    let status = world.status("order", "1");
+    assert!(status.state == State::Failed && status.error.unwrap().ends_with("out of memory"));
+    assert!(done(runs::resume(&world, "order", "1")).unwrap().0);
+    let (_, reply) = world.begin("order");
+    assert!(!reply.stopping && recorded(&reply, "charge").state == StepState::Completed);
+}
+
+#[test]
+fn runs_outlast_the_deletion_of_their_queue() {
+    let world = World::new();
+    world.start("order", "sleeps");
+    world.leave(&world.begin("order").0, delayed(StepKind::Sleep, "nap", HOUR_MS));
+    world.start("order", "runs");
+    world.begin("order");
+    world.start("order", "queued");
+    world.apply(&Command::Stream(Change::Delete { stream: runs::queue_name("order"), version: None }.into()));
+    world.pass(2 * HOUR_MS);
+    assert!(done(runs::declare(&world, "order")).unwrap());
+    assert_eq!(done(runs::counts(&world, "order")).unwrap().overdue, 1);
+    assert_eq!(world.sweep("order").woken, 3);
+    assert_eq!(world.sweep("order").woken, 0, "the queue has jobs again");
+    for job in world.take("order") {
+        world.send(&job, job.claim()).unwrap();
+        world.leave(&job, returning("1"));
+    }
+    assert_eq!(done(runs::counts(&world, "order")).unwrap().of(State::Completed), 3);
+}
+
+#[test]
+fn another_stream_is_no_queue() {
+    let world = World::new();
+    for stream in ["_runs.taken", "orders"] {
+        let contract = Box::new(Contract::default());
+        world.apply(&Command::Stream(Change::Create { stream: stream.to_owned(), contract }.into()));
+    }
+    assert_eq!(code(done(runs::declare(&world, "taken"))), ErrorCode::Conflict);
+    world.start("order", "1");
+    let functions = done(runs::functions(&world)).unwrap();
+    assert_eq!(Vec::from_iter(functions.iter().map(|function| function.name.as_str())), ["order"]);
+}
