@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use runs::{Details, Function, limits::DELAY_MS_MAX};
+use runs::{Details, Function, limits::RUN_DELAY_MS_MAX};
 use scenario::swarm::Feature;
 use types::ErrorCode;
 
@@ -122,7 +122,7 @@ async fn mend(client: &Customer, store: &NodeStore<'_>, function: &str) -> Optio
     }
     // The sweeper replaces a timer only after a minute, and a wrong clock may have set a deadline in ten years.
     if has_losses || has_wrong_clocks {
-        runs::advance(store, function, DELAY_MS_MAX).await.ok()?;
+        runs::advance(store, function, RUN_DELAY_MS_MAX).await.ok()?;
     }
     Some(())
 }
