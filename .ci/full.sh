@@ -129,9 +129,10 @@ step_steady_state() {
 }
 
 step runs_bench works 15 "the loads of durable functions have right results in Quorate and its peers, at a small size" \
-    release python-client typescript-client /usr/lib/postgresql
+    release python-client typescript-client go-client /usr/lib/postgresql
 step_runs_bench() {
-    "$venv/python3" benches/runs/runs.py "$quorate" --loads writes children --rounds 1 --runs 40 --children 20 --callers 4
+    "$venv/python3" benches/runs/runs.py "$quorate" --loads writes children --rounds 1 --runs 40 --children 20 \
+        --callers 4 --systems quorate-{python,typescript,go} dbos dbos-queue restate
 }
 
 step faults works 30 "partitions, lost writes, kills, clock jumps, lag, watches" \

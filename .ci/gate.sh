@@ -120,7 +120,7 @@ step_typescript() {
 
 step golang works 20 "the Go client: gofmt, go vet, and its tests with the race detector" markdown quorate go-client cc
 step_golang() {
-    gofmt -l clients/go verify/process/http_api/{four_clients,workers} | diff /dev/null -
+    gofmt -l clients/go benches/runs/go verify/process/http_api/{four_clients,workers} | diff /dev/null -
     cd clients/go
     # With equal flags, both commands share one build of the standard library.
     export CGO_ENABLED=1 CC=gcc GOFLAGS="-race -buildvcs=false"

@@ -23,6 +23,7 @@ from rounds import alternate
 import engines
 import harness
 
+RUST = ROOT / "target/release/examples/runs_load"
 STEPS = 3
 # The share of a load that runs before the measurement, so that connections are open and code is compiled.
 WARM_UP = 0.1
@@ -87,7 +88,7 @@ def measure(engine: engines.Engine, load: Load, parent: str | None) -> tuple[Cos
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=os.path.abspath, help="path of quorate")
-    names, loads = list(engines.engines_of("")), list(loads_of(0, 0, 0))
+    names, loads = list(engines.engines_of("", RUST)), list(loads_of(0, 0, 0))
     parser.add_argument("--systems", nargs="+", choices=names, default=names)
     parser.add_argument("--loads", nargs="+", choices=loads, default=loads)
     parser.add_argument("--rounds", type=int, default=3, help="[%(default)s]")
@@ -95,6 +96,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--callers", type=int, default=engines.CALLERS_MAX, help="at most the default [%(default)s]")
     parser.add_argument("--children", type=int, default=1000, help="[%(default)s]")
     parser.add_argument("--folder", help="on the disk to measure [the temporary folder]")
+    parser.add_argument("--rust", type=Path, default=RUST, help="the application in Rust [%(default)s]")
     given = parser.parse_args()
     if min(given.runs, given.callers, given.rounds) < 1 or given.callers > engines.CALLERS_MAX or given.children < 10:
         parser.error(f"a measurement needs a run, a round, ten children, and 1 to {engines.CALLERS_MAX} callers")
@@ -103,7 +105,8 @@ def arguments() -> argparse.Namespace:
 
 def main() -> None:
     given = arguments()
-    known, loads = engines.engines_of(given.binary), loads_of(given.runs, given.callers, given.children)
+    known = engines.engines_of(given.binary, given.rust)
+    loads = loads_of(given.runs, given.callers, given.children)
     for name in given.loads:
         load = loads[name]
         results = alternate(given.systems, given.rounds, lambda one: measure(known[one], load, given.folder))
