@@ -245,6 +245,7 @@ async fn write<S: Store>(store: &S, mut changes: Changes, may_declare: bool) -> 
     {
         return Ok(Written::Rejected);
     }
+    let ends = std::mem::take(&mut changes.ends);
     let (mut txn, steps) = changes.into_txn();
     let mut streams = TxnPart::from(steps);
     if let Some((own, own_streams)) = user {
@@ -260,7 +261,12 @@ async fn write<S: Store>(store: &S, mut changes: Changes, may_declare: bool) -> 
         functions.extend(step.stream().strip_prefix(QUEUE_PREFIX).map(str::to_owned));
     }
     match transact(store, txn, streams).await {
-        Ok((true, _)) => Ok(Written::Applied),
+        Ok((true, _)) => {
+            for (function, state) in ends {
+                store.note_end(&function, state);
+            }
+            Ok(Written::Applied)
+        }
         Ok((false, results)) if matches!(results.first(), Some(TxnResult::Txn { succeeded: true, .. })) => {
             Ok(Written::Rejected)
         }

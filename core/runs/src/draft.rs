@@ -10,6 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use stream::{TxnPart, TxnStep};
 use types::{ErrorCode, Problem, unexpected};
 
+use crate::State;
 use crate::keys::{Part, RunKeys};
 use crate::records::{self, Header, INLINE_BYTES_MAX};
 use crate::snapshot::{Missing, Snapshot};
@@ -47,6 +48,8 @@ pub(crate) struct Changes {
     /// The numbers below which counters must be.
     bounds: BTreeMap<Vec<u8>, i64>,
     pub steps: Vec<TxnStep>,
+    /// The functions and the final states of the runs that end.
+    pub ends: Vec<(String, State)>,
     /// The transaction of a user's step.
     pub user: Option<(Txn, TxnPart)>,
     /// An upper bound for the size, without the user's part.
@@ -82,6 +85,7 @@ impl Changes {
         self.removed.extend(later.removed);
         self.pins.extend(later.pins);
         self.steps.extend(later.steps);
+        self.ends.extend(later.ends);
         self.user = self.user.take().or(later.user);
         self.bytes += later.bytes;
     }
@@ -221,6 +225,17 @@ impl<'a> Draft<'a> {
             Some(is_held) => Ok(*is_held),
             None => {
                 self.missing.jobs.insert(job);
+                Err(Stop::Missing)
+            }
+        }
+    }
+
+    /// Refuses the operation if a stream that is no queue has this name. An absent queue is created at the write.
+    pub fn check_queue(&mut self, queue: String) -> Planned<()> {
+        match self.snapshot.queues.get(&queue) {
+            Some(refusal) => refusal.clone().map_or(Ok(()), |problem| Err(problem.into())),
+            None => {
+                self.missing.queues.insert(queue);
                 Err(Stop::Missing)
             }
         }

@@ -44,6 +44,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>, run: &mut Run, end: End<'_>) -> Plan
             Err(header.halt.insert(halt).message.clone())
         }
     };
+    draft.own.ends.push((header.name.function.clone(), header.state));
     report(draft, run, outcome)
 }
 

@@ -182,7 +182,6 @@ pub struct Results {
 pub struct Swept {
     pub failed: u64,
     pub deleted: u64,
-    pub woken: u64,
     /// Whether the sweep has left work for the next.
     pub has_more: bool,
 }

@@ -42,7 +42,8 @@ pub async fn declare<S: Store>(store: &S, function: &str) -> Result<bool, Proble
     }
 }
 
-async fn has_queue<S: Store>(store: &S, name: &str) -> Result<bool, Problem> {
+/// Whether a queue exists. Another stream with its name is a `CONFLICT`.
+pub(crate) async fn has_queue<S: Store>(store: &S, name: &str) -> Result<bool, Problem> {
     let (stream, _) = match ask_streams(store, Query::Stream { stream: name.to_owned() }).await {
         Err(problem) if problem.code == ErrorCode::StreamNotFound => return Ok(false),
         answer => answer?.into_stream()?,

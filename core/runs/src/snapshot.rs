@@ -7,6 +7,7 @@ use keyspace::{Query, QueryAnswer, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult
 use stream::{Answer, JobAnswer, JobQuery, Partition};
 use types::{ErrorCode, Problem, unexpected};
 
+use crate::queue::has_queue;
 use crate::store::{Store, ask_streams};
 
 /// Most keys and ranges of one read.
@@ -21,11 +22,12 @@ pub(crate) struct Missing {
     pub prefixes: BTreeSet<Vec<u8>>,
     /// Queues and offsets.
     pub jobs: BTreeSet<(String, u64)>,
+    pub queues: BTreeSet<String>,
 }
 
 impl Missing {
     pub fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.prefixes.is_empty() && self.jobs.is_empty()
+        self.keys.is_empty() && self.prefixes.is_empty() && self.jobs.is_empty() && self.queues.is_empty()
     }
 }
 
@@ -39,6 +41,8 @@ pub(crate) struct Snapshot {
     pub prefixes: BTreeMap<Vec<u8>, Rows>,
     /// Whether each job is running or dead.
     pub jobs: BTreeMap<(String, u64), bool>,
+    /// The refusal of each queue whose name another stream has.
+    pub queues: BTreeMap<String, Option<Problem>>,
     bytes: usize,
 }
 
@@ -67,6 +71,13 @@ impl Snapshot {
         for (queue, offset) in missing.jobs {
             let is_held = is_held(store, &queue, offset).await?;
             self.jobs.insert((queue, offset), is_held);
+        }
+        for queue in missing.queues {
+            let refusal = match has_queue(store, &queue).await {
+                Err(problem) if problem.code != ErrorCode::Conflict => return Err(problem),
+                found => found.err(),
+            };
+            self.queues.insert(queue, refusal);
         }
         Ok(())
     }

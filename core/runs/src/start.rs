@@ -11,7 +11,7 @@ use crate::draft::{Changes, Draft, Planned, Run, Stop};
 use crate::inspect::status_of;
 use crate::keys::{Part, RunKeys};
 use crate::limits::{self, check_count, check_function, check_id_part, check_name, check_size};
-use crate::queue::wakeup;
+use crate::queue::{queue_name, wakeup};
 use crate::records::{Header, Parent};
 use crate::snapshot::{Missing, Snapshot};
 use crate::{NULL, NewRun, Status, Store};
@@ -19,7 +19,7 @@ use crate::{NULL, NewRun, Status, Store};
 /// Starts runs, and creates their queue if necessary. Each result says whether its run is new.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` before any run starts. After another error, some runs may have started.
+/// `INVALID_ARGUMENT` before any run starts, and `CONFLICT` if another stream has the queue's name. After another error, some runs may have started.
 pub async fn start<S: Store>(
     store: &S,
     function: &str,
@@ -54,11 +54,12 @@ pub fn start_in_txn(function: &str, run: NewRun) -> Result<(TxnOp, TxnStep), Pro
     let keys = RunKeys::of(function, &run.id);
     let (mut snapshot, earlier, mut missing) = (Snapshot::default(), Changes::default(), Missing::default());
     snapshot.keys.insert(keys.part(Part::Header), None);
+    snapshot.queues.insert(queue_name(function), None);
     let mut draft = Draft::new(0, &snapshot, &earlier, &mut missing);
     match create(&mut draft, &keys, &run, None) {
         Ok(_) => {}
         Err(Stop::Refused(problem)) => return Err(problem),
-        Err(Stop::Missing) => unreachable!("a start reads only the header"),
+        Err(Stop::Missing) => unreachable!("a start reads only the header and the queue"),
     }
     if has_bug!(SecondStartResets) {
         draft.compare_nothing();
@@ -97,6 +98,7 @@ pub(crate) fn create(
         created_ms: draft.now_ms,
         ..Header::default()
     };
+    draft.check_queue(queue_name(&header.name.function))?;
     draft.push(wakeup(&header));
     let mut run = Run::new(keys.clone(), header);
     draft.save(&mut run)?;

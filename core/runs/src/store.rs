@@ -7,6 +7,8 @@ use keyspace::{Command, Item, KeyRange, Outcome, Query, QueryAnswer, Txn, TxnOut
 use stream::TxnPart;
 use types::{ErrorCode, Problem, Sharding, unexpected};
 
+use crate::State;
+
 /// Access to one keyspace, with the keys of its runs. Several requests may be in flight.
 pub trait Store {
     /// The name by which clients know the keyspace.
@@ -17,6 +19,9 @@ pub trait Store {
 
     /// The wall clock, in milliseconds since 1970.
     fn wall_ms(&self) -> u64;
+
+    /// Hears of each end of a run that a write is known to have applied, for metrics.
+    fn note_end(&self, _function: &str, _state: State) {}
 
     /// Answers a query with a strong read. A count may span shards.
     fn read(&self, query: Query) -> impl Future<Output = Result<QueryAnswer, Problem>>;

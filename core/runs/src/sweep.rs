@@ -1,8 +1,7 @@
-//! The background work of a function: dead wakeups, lost wakeups, and the retention of ended runs.
+//! The background work of a function: dead wakeups, and the retention of ended runs.
 //!
 //! Each change compares its run, so two sweepers may work at once.
 
-use keyspace::prefix_range;
 use stream::consume::jobs::{Job, JobCursor, change_jobs, list_jobs, queue_counts};
 use stream::consume::{PageLimits, Streams};
 use stream::{JobChange, JobState};
@@ -12,9 +11,8 @@ use types::limits::RANGE_ITEMS_MAX;
 use crate::batches::{Guess, apply_all, apply_one};
 use crate::draft::{Draft, Planned};
 use crate::ends::{End, finish};
-use crate::inspect::overdue;
-use crate::keys::{RunKeys, by_state, in_state_before};
-use crate::queue::{queue_name, remind};
+use crate::keys::{RunKeys, in_state_before};
+use crate::queue::queue_name;
 use crate::records::Failure;
 use crate::removal::{Removal, Terms, delete_tree, remove};
 use crate::store::{Listing, page};
@@ -41,11 +39,9 @@ pub async fn sweep<S: Store, Q: Streams<Error = Problem>>(
         delete_old(store, &function.name, ended_before_ms, &mut swept).await?;
     }
     let queue = queue_name(&function.name);
-    let (jobs, unavailable) = queue_counts(streams, &queue, &queue).await?;
+    let (jobs, _) = queue_counts(streams, &queue, &queue).await?;
     if jobs.counts[JobState::Dead] > 0 {
         fail_dead(store, streams, &function.name, &mut swept).await?;
-    } else if jobs.counts.sum() == 0 && unavailable.is_empty() {
-        wake_lost(store, &function.name, &mut swept).await?;
     }
     Ok(swept)
 }
@@ -125,17 +121,4 @@ fn halt(draft: &mut Draft<'_>, keys: &RunKeys, (offset, message): &(u64, String)
         draft.save(&mut run)?;
     }
     Ok(needs_job)
-}
-
-/// Wakes runs that need a job, although the queue has none. An operator may have removed their jobs, or a recovery may have
-/// kept only one shard's part of a transaction.
-async fn wake_lost<S: Store>(store: &S, function: &str, swept: &mut Swept) -> Result<(), Problem> {
-    let [queued, running] =
-        [State::Queued, State::Running].map(|state| prefix_range(&by_state(function, Some(state))));
-    for range in [queued, running, overdue(function, store.wall_ms())] {
-        let (items, _) = page(store, range, RANGE_ITEMS_MAX, Listing::Keys).await?;
-        let woken = apply_all(store, &RunKeys::of_index(&items), remind, Guess::Nothing).await?;
-        swept.woken += woken.into_iter().map(u64::from).sum::<u64>();
-    }
-    Ok(())
 }

@@ -129,6 +129,8 @@ fn a_cancellation_reaches_all_descendants() {
     let (world, parent, jobs) = family(2);
     world.leave(&jobs[0], ending(children("print", 0..1)));
     assert!(done(runs::cancel(&world, "order", "1")).unwrap().0);
+    let ends = [("mail".to_owned(), State::Completed), ("print".to_owned(), State::Cancelled)];
+    assert_eq!(*world.ends.borrow(), ends);
     assert_eq!(world.state("mail", "1~order~0"), State::Completed);
     assert_eq!(world.state("print", "1~order~0~mail~0"), State::Cancelled);
     assert!(world.send(&jobs[1], jobs[1].check()).unwrap().stopping);

@@ -95,13 +95,40 @@ fn runs_outlast_the_deletion_of_their_queue() {
     world.pass(2 * HOUR_MS);
     assert!(done(runs::declare(&world, "order")).unwrap());
     assert_eq!(done(runs::counts(&world, "order")).unwrap().overdue, 1);
-    assert_eq!(world.sweep("order").woken, 3);
-    assert_eq!(world.sweep("order").woken, 0, "the queue has jobs again");
+    assert_eq!(world.wake_lost(), 3);
+    assert_eq!(world.wake_lost(), 0, "the queue has jobs again");
     for job in world.take("order") {
         world.send(&job, job.claim()).unwrap();
         world.leave(&job, returning("1"));
     }
     assert_eq!(done(runs::counts(&world, "order")).unwrap().of(State::Completed), 3);
+}
+
+#[test]
+fn only_runs_without_a_wakeup_get_one_beside_a_backlog() {
+    let world = World::new();
+    for id in ["lost queued", "lost running", "runs", "snoozed"] {
+        world.start("order", id);
+    }
+    for job in world.take("order") {
+        if matches!(job.id.as_str(), "lost running" | "runs") {
+            world.send(&job, job.claim()).unwrap();
+        }
+        match job.id.as_str() {
+            "runs" => {}
+            "snoozed" => world.report(&job, JobAction::Snooze { delay_ms: HOUR_MS }),
+            _ => world.report(&job, JobAction::Ack),
+        }
+    }
+    for first in (0..2_500).step_by(500) {
+        let backlog = (first..first + 500).map(|number| new_run(&number.to_string())).collect();
+        done(runs::start(&world, "order", backlog)).unwrap();
+    }
+    assert_eq!(world.wake_lost(), 2);
+    assert_eq!(world.wake_lost(), 0, "their wakeups are at the end of the backlog");
+    let mut ids: Vec<String> = (0..3).flat_map(|_| world.take("order")).map(|job| job.id).collect();
+    ids.sort();
+    assert_eq!(ids[2_500..], ["lost queued", "lost running"]);
 }
 
 #[test]
@@ -112,7 +139,12 @@ fn another_stream_is_no_queue() {
         world.apply(&Command::Stream(Change::Create { stream: stream.to_owned(), contract }.into()));
     }
     assert_eq!(code(done(runs::declare(&world, "taken"))), ErrorCode::Conflict);
+    assert_eq!(code(done(runs::start(&world, "taken", vec![new_run("1")]))), ErrorCode::Conflict);
+    assert_eq!(world.keys(), 0);
     world.start("order", "1");
+    let (job, _) = world.begin("order");
+    let child = runs::NewStep { function: Some("taken".to_owned()), ..step(StepKind::Child, "c") };
+    assert_eq!(code(world.send(&job, job.commit(with(child)))), ErrorCode::Conflict);
     let functions = done(runs::functions(&world)).unwrap();
     assert_eq!(Vec::from_iter(functions.iter().map(|function| function.name.as_str())), ["order"]);
 }

@@ -32,6 +32,8 @@ pub struct World {
     pub entries: Cell<u64>,
     /// The time by which the clock of the runs' node is behind the leader's.
     pub lag_ms: Cell<u64>,
+    /// The functions and the final states of the runs that have ended.
+    pub ends: RefCell<Vec<(String, State)>>,
     interference: RefCell<Option<Interference>>,
 }
 
@@ -55,6 +57,10 @@ impl runs::Store for World {
 
     fn wall_ms(&self) -> u64 {
         self.now.get().wall_ms - self.lag_ms.get()
+    }
+
+    fn note_end(&self, function: &str, state: State) {
+        self.ends.borrow_mut().push((function.to_owned(), state));
     }
 
     async fn read(&self, query: Query) -> Result<QueryAnswer, Problem> {
@@ -106,6 +112,7 @@ impl World {
             now: Cell::new(Now { mono_ms: 0, wall_ms: 1_800_000_000_000 }),
             entries: Cell::new(0),
             lag_ms: Cell::new(0),
+            ends: RefCell::default(),
             interference: RefCell::new(None),
         }
     }
@@ -190,6 +197,14 @@ impl World {
     pub fn sweep(&self, function: &str) -> Swept {
         let all = done(runs::functions(self)).unwrap();
         done(runs::sweep(self, self, all.iter().find(|one| one.name == function).unwrap())).unwrap()
+    }
+
+    /// Searches for lost wakeups from the beginning to the end, and returns the number of woken runs.
+    pub fn wake_lost(&self) -> u64 {
+        let mut search = runs::Search::default();
+        let woken = done(search.advance(self, self, "order")).unwrap();
+        assert!(search.is_over());
+        woken
     }
 
     fn work_on_jobs(&self, function: &str, results: Vec<(JobToken, JobAction)>, max: u64) -> Vec<jobs::Job> {

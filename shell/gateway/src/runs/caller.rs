@@ -79,6 +79,7 @@ impl RunCaller<'_> {
     ) -> BoxFuture<'a, Result<FunctionHandle<'a>, Problem>> {
         Box::pin(async move {
             let store = self.store(right.needs(self.keyspace, name)).await?;
+            let store = if right == Right::Work { store.for_worker() } else { store };
             Ok(FunctionHandle::new(self.runs, store, name))
         })
     }
@@ -193,6 +194,12 @@ impl RunCaller<'_> {
             ));
         }
         let options = Options { read: None, fence: None, ..self.options.clone() };
-        Ok(NodeStore::new(&node, (self.keyspace, contract.sharding()), options, self.deadline))
+        Ok(NodeStore::new(
+            &node,
+            &self.runs.metrics,
+            (self.keyspace, contract.sharding()),
+            options,
+            self.deadline,
+        ))
     }
 }

@@ -82,13 +82,7 @@ impl<'a> FunctionHandle<'a> {
 
     /// Cancels a run. Returns whether that has changed it, and its state.
     pub fn cancel(self, id: &'a str) -> BoxFuture<'a, CallResult<(bool, State)>> {
-        Box::pin(async move {
-            let result = runs::cancel(&self.store, self.name, id).await;
-            if let Ok((true, state)) = result {
-                self.runs.metrics.count_ends(self.store.keyspace(), self.name, state, 1);
-            }
-            self.finish(result).await
-        })
+        Box::pin(async move { self.finish(runs::cancel(&self.store, self.name, id).await).await })
     }
 
     /// Resumes a run. Returns whether that has changed it, and its state.
@@ -122,9 +116,6 @@ impl<'a> FunctionHandle<'a> {
                 true => Ok(Vec::new()),
                 false => runs::work(&self.store, self.name, operations).await,
             };
-            for state in replies.iter().flatten().flatten().filter_map(|reply| reply.ended) {
-                self.runs.metrics.count_ends(self.store.keyspace(), self.name, state, 1);
-            }
             self.finish(replies).await
         })
     }

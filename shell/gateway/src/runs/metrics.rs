@@ -41,15 +41,15 @@ impl RunMetrics {
         metrics
     }
 
-    /// Counts runs that have reached a state, if that is final.
-    pub(super) fn count_ends(&self, keyspace: &str, function: &str, state: State, runs: u64) {
+    /// Counts a run that has reached a state, if that is final.
+    pub(super) fn count_end(&self, keyspace: &str, function: &str, state: State) {
         let Some(at) = FINAL_STATES.iter().position(|last| *last == state) else { return };
         let ends = &mut lock(&self.0).ends;
         let mut name = (keyspace.to_owned(), function.to_owned());
         if ends.len() >= FUNCTIONS_MAX && !ends.contains_key(&name) {
             name.1 = OTHER.to_owned();
         }
-        ends.entry(name).or_default()[at] += runs;
+        ends.entry(name).or_default()[at] += 1;
     }
 
     /// Replaces all gauges at once, and forgets the ends in deleted keyspaces. Functions with overdue runs keep their own

@@ -5,17 +5,18 @@ use std::sync::Mutex;
 use futures_util::future::BoxFuture;
 use keyspace::{Command, KeyRange, Outcome, Query, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
-use runs::Store;
+use runs::{State, Store};
 use tokio::time::Instant;
 use types::{Applied, Problem, Receipt, SessionToken, Sharding, contract::Read, unexpected};
 
-use super::lock;
+use super::{lock, metrics::RunMetrics};
 use crate::{gate::bytes_of, handle::NodeHandle, streams::follow_session};
 
 /// The keys and queues of a keyspace's runs, through this node.
 #[derive(Debug)]
 pub(super) struct NodeStore {
     node: NodeHandle,
+    metrics: RunMetrics,
     keyspace: String,
     sharding: Sharding,
     options: Options,
@@ -35,6 +36,7 @@ impl NodeStore {
     /// Creates the sequence. Its handle hides no keys. It reads strongly unless the options name a level.
     pub(super) fn new(
         node: &NodeHandle,
+        metrics: &RunMetrics,
         (keyspace, sharding): (&str, Sharding),
         mut options: Options,
         deadline: Instant,
@@ -42,6 +44,7 @@ impl NodeStore {
         let session = std::mem::take(&mut options.session);
         NodeStore {
             node: node.with_run_keys(),
+            metrics: metrics.clone(),
             keyspace: keyspace.to_owned(),
             sharding,
             options: Options { read: options.read.or(Some(Read::Strong)), may_cross: true, ..options },
@@ -53,6 +56,12 @@ impl NodeStore {
                 has_changed_runs: false,
             }),
         }
+    }
+
+    /// Lets the writes use the margins of consumers, so that a disk quota or a full disk stops starts and signals first.
+    pub(super) fn for_worker(mut self) -> NodeStore {
+        self.options.consumes = true;
+        self
     }
 
     pub(super) fn node(&self) -> &NodeHandle {
@@ -105,7 +114,7 @@ impl NodeStore {
             if is_write {
                 options.read = None;
             } else {
-                options.ack = None;
+                (options.ack, options.consumes) = (None, false);
             }
             let request = Request { keyspace: self.keyspace.clone(), op, options };
             let time_limit = self.deadline.saturating_duration_since(Instant::now());
@@ -135,6 +144,10 @@ impl Store for NodeStore {
 
     fn wall_ms(&self) -> u64 {
         self.node.wall_ms()
+    }
+
+    fn note_end(&self, function: &str, state: State) {
+        self.metrics.count_end(&self.keyspace, function, state);
     }
 
     async fn read(&self, query: Query) -> Result<QueryAnswer, Problem> {

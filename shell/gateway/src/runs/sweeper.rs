@@ -1,9 +1,9 @@
 //! The task that sweeps and counts the runs of the keyspaces whose shard 0 this node leads.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use node::{BackgroundStep, GroupStatus, Options};
-use runs::{Counts, Function, State};
+use runs::{Counts, Function, Search};
 use tokio::time::{Instant, sleep};
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem, Sharding,
@@ -30,10 +30,19 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// Runs until it is dropped.
 pub(crate) async fn sweep_forever(node: &NodeHandle, budget: &FetchBudget, runs: &Runs) {
     let (node, mut pause) = (&node.unpaced(), ROUND_PAUSE);
+    let mut searches = HashMap::new();
     loop {
         sleep(pause).await;
-        let mut round =
-            Round { node, budget, runs, counts: Vec::new(), counting: Duration::ZERO, has_more: false };
+        let mut round = Round {
+            node,
+            budget,
+            runs,
+            earlier_searches: searches,
+            searches: HashMap::new(),
+            counts: Vec::new(),
+            counting: Duration::ZERO,
+            has_more: false,
+        };
         if node.cluster_version().has(Feature::Runs)
             && let Ok(status) = node.status().await
         {
@@ -42,6 +51,7 @@ pub(crate) async fn sweep_forever(node: &NodeHandle, budget: &FetchBudget, runs:
             }
         }
         pause = if round.has_more { STEP_PAUSE } else { ROUND_PAUSE.max(PAUSE_FACTOR * round.counting) };
+        searches = round.searches;
         runs.metrics.set_counts(round.counts, |keyspace| node.contract(keyspace).is_some());
     }
 }
@@ -51,6 +61,9 @@ struct Round<'a> {
     node: &'a NodeHandle,
     budget: &'a FetchBudget,
     runs: &'a Runs,
+    /// The unfinished searches of the last round, and of this one. Those of functions without a visit are dropped.
+    earlier_searches: HashMap<FunctionName, Search>,
+    searches: HashMap<FunctionName, Search>,
     counts: Vec<(FunctionName, Counts)>,
     /// The time that the counts have taken.
     counting: Duration,
@@ -70,6 +83,7 @@ impl Round<'_> {
         for function in self.noted(functions, keyspace.0).unwrap_or_default() {
             let swept = self.sweep(group, keyspace.1, &function).await;
             self.has_more |= self.noted(swept, keyspace.0).unwrap_or(false);
+            self.search(group, keyspace.1, &function.name).await;
             let began = Instant::now();
             let counts = runs::counts(&self.store(keyspace, Read::Causal), &function.name).await;
             if let Some(counts) = self.noted(counts, keyspace.0) {
@@ -93,16 +107,28 @@ impl Round<'_> {
             let store = self.store((&group.keyspace, sharding), Read::Strong);
             let streams = NodeStreams::of_leader(self.node, self.budget, group);
             let swept = runs::sweep(&store, &streams, function).await?;
-            self.runs.metrics.count_ends(&group.keyspace, &function.name, State::Failed, swept.failed);
             if !swept.has_more || end <= Instant::now() {
                 return Ok(swept.has_more);
             }
         }
     }
 
+    /// Continues the search for lost wakeups.
+    async fn search(&mut self, group: &GroupStatus, sharding: Sharding, function: &str) {
+        let name = (group.keyspace.clone(), function.to_owned());
+        let mut search = self.earlier_searches.remove(&name).unwrap_or_default();
+        let store = self.store((&group.keyspace, sharding), Read::Strong);
+        let streams = NodeStreams::of_leader(self.node, self.budget, group);
+        let woken = search.advance(&store, &streams, function).await;
+        self.noted(woken, &group.keyspace);
+        if !search.is_over() {
+            self.searches.insert(name, search);
+        }
+    }
+
     fn store(&self, keyspace: (&str, Sharding), read: Read) -> NodeStore {
         let options = Options { read: Some(read), ack: Some(Ack::Quorum), ..Options::default() };
-        NodeStore::new(self.node, keyspace, options, Instant::now() + TIME_LIMIT)
+        NodeStore::new(self.node, &self.runs.metrics, keyspace, options, Instant::now() + TIME_LIMIT)
     }
 
     /// Reports a failure, unless a client's change or an election has caused it. The next round tries again.

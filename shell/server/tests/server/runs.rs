@@ -317,3 +317,26 @@ async fn the_sweeper_wakes_a_run_without_a_wakeup_and_the_metrics_count_runs() {
     .await;
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_disk_quota_refuses_starts_and_signals_while_a_worker_finishes_its_run() {
+    let (_directory, node) = node().await;
+    accepted(&node, Method::PUT, "/v1/keyspaces/small", json!({"disk_quota_bytes": 4 << 20})).await;
+    let order = Function { node: &node, keyspace: "small", name: "order" };
+    order.post("start", json!({"runs": [{"id": "first"}]})).await;
+    // Each start takes about a hundredth of the quota, and workers may exceed it by a tenth.
+    let input = json!("x".repeat(32 << 10)).to_string();
+    let mut refusal = String::new();
+    for number in 0..1_000 {
+        refusal = order.refusal("start", json!({"runs": [{"id": number.to_string(), "input": input}]})).await;
+        if refusal != "200 success" {
+            break;
+        }
+    }
+    assert!(refusal.ends_with("QUOTA_EXCEEDED"), "{refusal}");
+    assert_eq!(order.refusal("signal", json!({"id": "first", "name": "paid"})).await, refusal);
+    let (job, _) = order.claim("first").await;
+    order.finish(&job, json!({"sequence": 1, "end": true})).await;
+    assert_eq!(order.state("first").await, "completed");
+    node.stop().await;
+}
