@@ -9,7 +9,7 @@ use offline::{Doubt, Loss, LostKey};
 use quorate::wire::encode;
 use serde::Serialize;
 use serde_json::{Value, json};
-use types::contract::Values;
+use types::{contract::Values, limits::RUN_KEY_PREFIX};
 
 use super::{decoded::Decoded, users};
 
@@ -101,6 +101,9 @@ impl Line {
             Some(Decoded { kind, value }) => Some(format!(" = {kind} {value}")),
             None => value.as_deref().map(|value| format!(" = {}", quoted(value))),
         });
+        if key.starts_with(&RUN_KEY_PREFIX) {
+            text.push_str("  (part of a run of a durable function)");
+        }
         text.extend(expires_ms.map(|at_ms| format!("  expires at {at_ms} ms")));
         text.extend(lease.map(|lease| format!("  lease {lease}")));
         let fields = json!({

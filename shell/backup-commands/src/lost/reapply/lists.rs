@@ -18,6 +18,7 @@ use quorate::api::{
 };
 use serde::Deserialize;
 use serde_json::Value;
+use types::limits::RUN_KEY_PREFIX;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{RECEIPTS_PREFIX, report::WriteName};
@@ -171,6 +172,8 @@ pub(super) struct Lists {
     /// Number of the lines with settings, provisional writes and the audit log.
     pub other_lines: u64,
     pub notes: u64,
+    /// Number of the lines with keys of durable functions.
+    pub run_lines: u64,
     /// The latest term of each shard of each keyspace.
     terms: BTreeMap<(String, usize), u64>,
 }
@@ -256,6 +259,10 @@ impl Lists {
             {
                 self.other_lines += u64::from(is_chosen(&place));
             }
+            // Only the cluster writes these keys, and a run repeats its lost steps itself.
+            Line::Key(write) if write.key.starts_with(&RUN_KEY_PREFIX) => {
+                self.run_lines += u64::from(is_chosen(&write.place));
+            }
             Line::Key(write) => {
                 let is_selected =
                     selects_all || args.prefix.iter().any(|it| write.key.starts_with(it.as_bytes()));
@@ -324,4 +331,31 @@ fn invalid(number: u64, text: &[u8], error: &serde_json::Error) -> Failure {
         false => format!("line {number} is not a line of a list of lost writes: {error}"),
     };
     Failure::error(message).next(LIST_AGAIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_keys_of_runs_are_counted_and_the_other_keys_are_selected() {
+        let command = Reapply::augment_args(clap::Command::new("reapply"));
+        let args = Reapply::from_arg_matches(&command.get_matches_from(["reapply", "-"])).unwrap();
+        let mut lists = Lists::default();
+        for key in [[&RUN_KEY_PREFIX[..], b"r"].concat(), b"tea".to_vec()] {
+            let line = json!({
+                "kind": "key", "keyspace": "shop", "shard": 0, "term": 1, "key_base64": BASE64_STANDARD.encode(key),
+                "revision": 7, "value_base64": "MQ==", "existed": false, "recovered_revision": 3,
+            });
+            assert!(lists.add(serde_json::from_str(&line.to_string()).unwrap(), &args).is_ok());
+        }
+        assert_eq!(lists.run_lines, 1);
+        assert_eq!(
+            Vec::from_iter(lists.keyspaces["shop"].keys.keys().cloned()),
+            [Bytes::from_static(b"tea")]
+        );
+    }
 }

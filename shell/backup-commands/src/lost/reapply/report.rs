@@ -90,6 +90,7 @@ pub(super) struct Report {
     counts: Cell<Counts>,
     other_lines: u64,
     notes: u64,
+    run_lines: u64,
     /// Sentences about the writes of clients that the command cannot see.
     blind_spots: RefCell<Vec<String>>,
 }
@@ -106,6 +107,7 @@ impl Report {
             counts: Cell::default(),
             other_lines: lists.other_lines,
             notes: lists.notes,
+            run_lines: lists.run_lines,
             blind_spots: RefCell::default(),
         }
     }
@@ -146,7 +148,7 @@ impl Report {
             let counts = json!({
                 "kind": "counts", "is_plan": !self.writes, "is_complete": result.is_ok(), "write": write, "done": done,
                 "changed": changed, "doubtful": doubtful, "manual": manual, "other_lines": self.other_lines,
-                "notes": self.notes, "blind_spots": *self.blind_spots.borrow(),
+                "notes": self.notes, "run_lines": self.run_lines, "blind_spots": *self.blind_spots.borrow(),
             });
             say!("{counts}");
         } else {
@@ -187,6 +189,16 @@ impl Report {
                 "a doubtful record may be a duplicate",
                 Some("to write the doubtful writes too, add --include-doubtful"),
             );
+        }
+        if self.run_lines > 0 {
+            let message = format!(
+                "the lists also have {} about runs of durable functions, which this command does not repeat: a run whose \
+                 start was lost does not exist, and the other runs repeat their lost steps, with the steps' writes",
+                counted(self.run_lines, "line")
+            );
+            let next_step = "repeat the lost starts, signals and cancellations, and leave out the writes of steps \
+                             with --prefix and --stream";
+            note(&message, Some(next_step));
         }
         if self.other_lines + self.notes > 0 {
             let message = format!(
