@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -156,4 +157,55 @@ func TestCancellationReachesARunningStep(t *testing.T) {
 	}))
 	is(t, cause, quorate.ErrRunCancelled)
 	is(t, errorOf(renders.Result[any](ctx, "1")), quorate.ErrRunCancelled)
+}
+
+func TestRefusedChildHidesNeitherTheErrorNorAnUndo(t *testing.T) {
+	k := server.Keyspace(t, nil)
+	trips := k.Function("trip")
+	must(trips.StartMany(ctx, []quorate.NewRun{{ID: "error"}, {ID: "name"}, {ID: "wait"}}))
+	var effects []string
+	server.RunUntilIdle(t, workOf(trips, 1, func(run *quorate.Run, _ any) (any, error) {
+		book := func(context.Context, quorate.Step) (any, error) { effects = append(effects, run.ID); return nil, nil }
+		_, _ = run.Step("book", book, quorate.Undo(func(context.Context, quorate.Step) error { return nil }))
+		if run.ID == "name" {
+			return run.Step("line\nbreak", book)
+		}
+		_, _ = run.Start("child", "no such name", quorate.NewRun{})
+		if run.ID == "error" {
+			return nil, errors.New("an error of its own")
+		}
+		return nil, run.Sleep("rest", time.Hour)
+	}))
+	equal(t, slices.Sorted(slices.Values(effects)), []string{"error", "name", "wait"})
+	for id, cause := range map[string]string{"error": "of its own", "name": "valid name", "wait": "no such name"} {
+		if text := failureOf(t, trips, id).Error; !strings.Contains(text, cause) {
+			t.Errorf("run %s has failed with %s", id, text)
+		}
+		var steps []string
+		for _, step := range must(trips.Show(ctx, id)).Timeline {
+			steps = append(steps, step.Name)
+		}
+		equal(t, steps, []string{"book", "undo:book"})
+	}
+}
+
+func TestConflictingStepsTakeTurns(t *testing.T) {
+	const runs = 60
+	k := server.Keyspace(t, nil)
+	counts := k.Function("count")
+	must(counts.StartMany(ctx, make([]quorate.NewRun, runs)))
+	var calls atomic.Int64
+	equal(t, len(server.RunUntilIdle(t, workOf(counts, runs, func(run *quorate.Run, _ any) (any, error) {
+		return run.Transaction("add", func(tx *quorate.Tx) (any, error) {
+			calls.Add(1)
+			_, err := tx.GetMany("sum")
+			tx.Increment("sum", 1)
+			return nil, err
+		})
+	}))), 0)
+	equal(t, string(must(k.Get(ctx, "sum")).Value), fmt.Sprint(runs))
+	// A step finds its keys, may lose to the holder of the turn, and then has the turn.
+	if calls.Load() > 3*runs {
+		t.Errorf("%d steps have run %d times", runs, calls.Load())
+	}
 }

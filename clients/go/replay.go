@@ -149,6 +149,12 @@ func (r *Run) replay(body func(*Run, string) (string, error)) error {
 func (r *Run) fail(err error) error {
 	var undos []stepCall
 	r.locked(func() { err, r.mistake, undos = cmp.Or(r.mistake, err), nil, r.undos })
+	// The unsent steps go first, since their refusal must not prevent the error's record.
+	_ = r.flush()
+	r.locked(func() { r.mistake = nil })
+	if isObstacle(err, false) {
+		return err
+	}
 	failure := runCommit{Error: recordedText(err), End: len(undos) == 0}
 	if e, ok := errors.AsType[*StepError](err); ok {
 		failure.FailedStep = e.Step

@@ -8,11 +8,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 )
 
-// undoPrefix begins the name of the step that undoes another step.
-const undoPrefix = "undo:"
+const (
+	// undoPrefix begins the name of the step that undoes another step.
+	undoPrefix = "undo:"
+	// stepNameBytesMax is the server's limit.
+	stepNameBytesMax = 128
+	// stepConflictsFor limits the repetitions of a step's transaction. The job's time limit usually comes first.
+	stepConflictsFor = 24 * time.Hour
+)
 
 // Step is one attempt of a step.
 type Step struct {
@@ -98,6 +107,12 @@ func (r *Run) step[T any](c stepCall, options []StepOption) (none T, _ error) {
 			option.apply(&c)
 		}
 	}
+	// A node would refuse only the record, after the step's effect.
+	if len(c.name) == 0 || len(c.name) > stepNameBytesMax || !utf8.ValidString(c.name) ||
+		strings.ContainsFunc(c.name, unicode.IsControl) || strings.HasPrefix(c.name, undoPrefix) {
+		_ = r.noteMistake(invalid(fmt.Sprintf("%.*q is not a valid name of a step", stepNameBytesMax, c.name),
+			fmt.Sprintf("use 1 to %d bytes without control characters that do not begin with %s", stepNameBytesMax, undoPrefix)))
+	}
 	text, err := r.call(c.name, func() (string, error) { return r.attempt(c) })
 	if err != nil {
 		return none, err
@@ -105,6 +120,10 @@ func (r *Run) step[T any](c stepCall, options []StepOption) (none T, _ error) {
 	if undo := c; c.undo != nil {
 		undo.stepBody, undo.name, undo.kind, undo.undone = *c.undo, undoPrefix+c.name, KindUndo, text
 		r.locked(func() { r.undos = append(r.undos, undo) })
+		// A refusal of a later step must not drop this record, or a replay would miss the undo.
+		if err := r.flush(); err != nil {
+			return none, err
+		}
 	}
 	// The first execution gets the same value as each replay.
 	return fromJSON[T]("the value of step "+c.name, text)
@@ -154,32 +173,18 @@ func (r *Run) attempt(c stepCall) (text string, err error) {
 
 // transact repeats a step's transaction until its commit has no conflict.
 func (r *Run) transact(ctx context.Context, c stepCall, step Step, ended func(string) newStep) (string, error) {
-	keyspace := r.batcher.function.keyspace
-	for conflicts := 1; ; conflicts++ {
-		tx := newTx(ctx, keyspace)
-		text, returned := caught(func() (string, error) { return c.transaction(tx, step) })
-		if failure := tx.end(); failure != nil {
-			return "", failure
+	var text string
+	commit := func(txn Txn) (bool, error) {
+		request := r.batcher.function.keyspace.txnRequest(write, txn)
+		if request.trace(ctx); request.err != nil {
+			return false, Reject(request.err)
 		}
-		if len(tx.offsetGuards) > 0 {
-			return "", Reject(invalid("a step cannot commit a delivery", "start a run for each record"))
-		}
-		if returned != nil {
-			if next, err := (&functionCall{ctx: ctx, keyspace: keyspace}).check(tx, returned); next == finished {
-				return "", err
-			}
-		} else {
-			request := keyspace.txnRequest(write, Txn{When: tx.guards, Then: tx.ops()})
-			if request.trace(ctx); request.err != nil {
-				return "", Reject(request.err)
-			}
-			commit := runCommit{Steps: []newStep{ended(text)}, Txn: rawJSON(string(request.body))}
-			if isApplied, err := r.commit(commit); isApplied || err != nil {
-				return text, err
-			}
-		}
-		if !sleep(ctx, backoff(conflicts)) {
-			return "", context.Cause(ctx)
-		}
+		return r.commit(runCommit{Steps: []newStep{ended(text)}, Txn: rawJSON(string(request.body))})
 	}
+	f := &functionCall{ctx: ctx, until: time.Now().Add(stepConflictsFor), commitStep: commit}
+	err := f.call(r.batcher.function.keyspace, func(tx *Tx) (err error) {
+		text, err = caught(func() (string, error) { return c.transaction(tx, step) })
+		return err
+	})
+	return text, err
 }

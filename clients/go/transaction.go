@@ -53,6 +53,8 @@ type functionCall struct {
 	turn       *turn
 	// isInDoubt means that a lost commit can still apply. The caller's key does not record a commit that has failed.
 	isInDoubt bool
+	// commitStep sends the commit with the record of a run's step, and returns whether the compares held.
+	commitStep func(Txn) (bool, error)
 }
 
 // verdict says whether a function must run again, and why.
@@ -72,11 +74,7 @@ func (k *Keyspace) runFunction(ctx context.Context, key IdempotencyKey, body fun
 	if deadline, ok := ctx.Deadline(); ok {
 		f.until, f.commitTime = deadline, min(commitTimeMax, time.Until(deadline)/4)
 	}
-	f.turns = k.client.turns.enter(k.name, newTurns)
-	f.keyspace = &Keyspace{k.client, k.name, k.fence, &queue{turns: f.turns, until: f.until}}
-	defer k.client.turns.leave(k.name)
-	defer f.endTurn()
-	err := f.repeat(body)
+	err := f.call(k, body)
 	if err == nil || !f.isInDoubt {
 		return err
 	}
@@ -88,7 +86,12 @@ func (k *Keyspace) runFunction(ctx context.Context, key IdempotencyKey, body fun
 	return &e
 }
 
-func (f *functionCall) repeat(body func(*Tx) error) error {
+// call repeats the function until a run counts.
+func (f *functionCall) call(k *Keyspace, body func(*Tx) error) error {
+	f.turns = k.client.turns.enter(k.name, newTurns)
+	f.keyspace = &Keyspace{k.client, k.name, k.fence, &queue{turns: f.turns, until: f.until}}
+	defer k.client.turns.leave(k.name)
+	defer f.endTurn()
 	for runs, conflicts := 1, 0; f.ctx.Err() == nil; runs++ {
 		tx := newTx(f.ctx, f.keyspace)
 		began := time.Now()
@@ -141,7 +144,10 @@ func (f *functionCall) finish(tx *Tx, returned error) (verdict, error) {
 		return finished, failure
 	}
 	txn := Txn{When: slices.Concat(tx.guards, tx.offsetGuards), Then: tx.ops()}
-	if returned != nil || len(txn.Then) == 0 && f.key == "" {
+	if f.commitStep != nil && len(tx.offsetGuards) > 0 {
+		return finished, Reject(invalid("a step cannot commit a delivery", "start a run for each record"))
+	}
+	if returned != nil || len(txn.Then) == 0 && f.key == "" && f.commitStep == nil {
 		return f.check(tx, returned)
 	}
 	if f.turn != nil {
@@ -192,6 +198,9 @@ func (f *functionCall) holds(compares []Compare) (bool, error) {
 // commit settles an unknown outcome under the commit's key. The caller cannot do that with an automatic key: another
 // run would send another request, which the key does not cover.
 func (f *functionCall) commit(txn Txn) (succeeded bool, err error) {
+	if f.commitStep != nil {
+		return f.commitStep(txn)
+	}
 	var wire wireBranch
 	r := f.request(txn)
 	r.timeMin = f.commitTime

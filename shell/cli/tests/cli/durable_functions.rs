@@ -41,6 +41,7 @@ async fn runs_continue_and_repeat_no_recorded_step() {
         a_transaction_runs_again_after_a_conflict(&server, &shop).await;
         children_are_gathered(&server, &shop).await;
         a_mistake_fails_the_run_although_it_is_ignored(&server, &shop).await;
+        a_refused_child_hides_neither_the_error_nor_an_undo(&server, &shop).await;
         a_cancellation_reaches_a_running_step(&shop).await;
     };
     tokio::time::timeout(PATIENCE, all).await.expect("the test ends in time");
@@ -198,6 +199,30 @@ async fn a_mistake_fails_the_run_although_it_is_ignored(server: &Server, shop: &
     for (id, text) in expected {
         let (_, error) = failure(&function, id).await;
         assert!(error.contains(text), "{id}: {error}");
+    }
+}
+
+async fn a_refused_child_hides_neither_the_error_nor_an_undo(server: &Server, shop: &Keyspace) {
+    async fn trip(run: Run, (): ()) -> Result<(), RunError> {
+        run.step("book", |_| async { Ok(()) }).undo(|_, ()| async { Ok(()) }).await?;
+        if run.id() == "name" {
+            return run.step("undo:book", |_| async { Ok(()) }).await;
+        }
+        run.start("child", "no such name", (), None).await?;
+        if run.id() == "error" {
+            Err(RunError::from("an error of its own"))
+        } else {
+            run.sleep("rest", HOUR).await
+        }
+    }
+    let trips = shop.function("trip");
+    for (id, cause) in [("error", "of its own"), ("name", "valid name"), ("wait", "no such name")] {
+        start(&trips, id, ()).await;
+        server.workers().with(trips.worker(), trips.handler(trip)).run_until_idle().await.unwrap();
+        let (_, error) = failure(&trips, id).await;
+        assert!(error.contains(cause), "{id}: {error}");
+        let steps = Vec::from_iter(trips.show(id).await.unwrap().steps.into_iter().map(|step| step.name));
+        assert_eq!(steps, ["book", "undo:book"], "{id}");
     }
 }
 

@@ -6,7 +6,11 @@ use futures_util::{FutureExt, future::BoxFuture};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::RunStatus;
-use crate::{Code, Error, error::describe, jobs::panic_text};
+use crate::{
+    Code, Error,
+    error::describe,
+    jobs::{is_outage, panic_text},
+};
 
 /// A node keeps no more of an error.
 const ERROR_BYTES_MAX: usize = 2_048;
@@ -57,6 +61,11 @@ impl RunError {
 
     pub(super) fn code(&self) -> Option<Code> {
         if let RunError::Other { code, .. } = self { *code } else { None }
+    }
+
+    /// Whether the error is a passing state of the cluster. As for any job, that costs no attempt, and fails no run.
+    pub(super) fn is_obstacle(&self) -> bool {
+        self.code().is_some_and(|code| is_outage(code) && code != Code::DeadlineExceeded)
     }
 
     pub(super) fn recorded_text(&self) -> String {

@@ -116,6 +116,12 @@ async fn run_to_end(run: &Run, function: ValueFuture<'static>) -> Result<(), Run
         return Ok(());
     }
     let error = execution.state().mistake.take().unwrap_or(error);
+    // The unsent steps go first, since their refusal must not prevent the error's record.
+    drop(execution.flush().await);
+    execution.state().mistake = None;
+    if error.is_obstacle() {
+        return Err(error);
+    }
     if error.step().is_none() && !execution.is_stopping() {
         execution.job.report(format!("run {:?}: {error}", run.id()));
     }

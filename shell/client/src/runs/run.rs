@@ -177,11 +177,15 @@ impl Run {
             Ok(_busy) => work.await,
             Err(error) => Err(error),
         };
+        self.yield_after_exit().await;
+        result
+    }
+
+    /// Lets the handler drop the function, so that it cannot take the end of a replay for an error.
+    pub(super) async fn yield_after_exit(&self) {
         if self.execution.has_exited() {
-            // The handler drops the function now, so that it cannot take the end of a replay for an error.
             tokio::task::yield_now().await;
         }
-        result
     }
 
     fn begin(&self, name: &str) -> Result<Busy<'_>, RunError> {

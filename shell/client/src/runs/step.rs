@@ -6,7 +6,7 @@ use std::{future::IntoFuture, marker::PhantomData, time::Duration};
 
 use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{
     Run, RunError, StepKind,
@@ -15,12 +15,15 @@ use super::{
     run::{commit_of, new_step},
 };
 use crate::{
-    Code, Error, Transaction,
+    Error, Transaction,
     api::runs::{NewStep, UNDO_PREFIX},
-    jobs::is_outage,
     streams::milliseconds,
     traced_records::traced,
+    transaction::StepTransaction,
 };
+
+/// The node's limit.
+const NAME_BYTES_MAX: usize = 128;
 
 type PlainBody<'a> = Box<dyn FnOnce(Step) -> ValueFuture<'a> + Send + 'a>;
 type TransactionBody<'a> = Box<dyn FnMut(Transaction) -> ValueFuture<'a> + Send + 'a>;
@@ -149,6 +152,9 @@ impl Run {
             if let Some(outcome) = execution.recorded(&name) {
                 return outcome;
             }
+            if kind != StepKind::Undo {
+                check_name(&name).map_err(|error| execution.note_mistake(error))?;
+            }
             execution.flush().await?;
             run.check_running(kind)?;
             execution.job.restart_time_limit();
@@ -188,12 +194,12 @@ impl Run {
         mut body: TransactionBody<'_>,
         began: Instant,
     ) -> Result<String, RunError> {
-        let (keyspace, mut conflicts) = (&self.execution.outbox.function.keyspace, 0_u32);
+        let mut call = StepTransaction::new(&self.execution.outbox.function.keyspace)?;
         loop {
-            let tx = keyspace.open_transaction()?;
+            let tx = call.open();
             let (argument, code) = (tx.clone(), &mut body);
             let result = caught(Box::pin(async move { code(argument).await })).await;
-            let document = tx.close(result.is_ok()).await?;
+            let document = call.close(&tx, result.is_ok()).await?;
             if let Some(document) = document {
                 let value = result?;
                 let mut commit = commit_of(ended(name, kind, Some(&value), began));
@@ -202,9 +208,7 @@ impl Run {
                     return Ok(value);
                 }
             }
-            conflicts = conflicts.saturating_add(1);
-            let pause = keyspace.client.settings().backoff.pause(conflicts, fastrand::f64());
-            sleep(pause).await;
+            call.await_turn().await?;
             self.check_running(kind)?;
         }
     }
@@ -218,9 +222,7 @@ impl Run {
     ) -> Result<String, RunError> {
         let (execution, name) = (&self.execution, step.name.clone());
         execution.check()?;
-        // As for any job, only a fault of the step costs an attempt.
-        let is_obstacle = error.code().is_some_and(|code| is_outage(code) && code != Code::DeadlineExceeded);
-        if is_obstacle || execution.job.is_interrupted() {
+        if error.is_obstacle() || execution.job.is_interrupted() {
             execution.leave(Exit::Abandon(error.clone()));
             return Err(error);
         }
@@ -298,6 +300,10 @@ impl<'a, T: DeserializeOwned + 'a> IntoFuture for StepCall<'a, T> {
             if let Some(undo) = undo.filter(|_| !run.execution.has_exited()) {
                 let undo = Undo { name: format!("{UNDO_PREFIX}{name}"), body: undo(text.clone()), retries };
                 run.execution.state().undos.push(undo);
+                // A refusal of a later step must not drop this record, or a replay would miss the undo.
+                let flushed = run.execution.flush().await;
+                run.yield_after_exit().await;
+                flushed?;
             }
             // The first execution gets the same value as each replay.
             from_json(&format!("the value of step {name}"), &text).map_err(RunError::from)
@@ -319,6 +325,21 @@ where
 
 pub(super) fn rejected(error: &Error) -> ValueFuture<'static> {
     Box::pin(std::future::ready(Err(RunError::Rejected(error.to_string()))))
+}
+
+/// A node would refuse only the record, after the step's effect.
+fn check_name(name: &str) -> Result<(), Error> {
+    let is_plain = !name.contains(char::is_control) && !name.starts_with(UNDO_PREFIX);
+    if is_plain && (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Ok(());
+    }
+    let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+    Err(Error::invalid(
+        format!("{shown:?} is not a valid name of a step"),
+        format!(
+            "use 1 to {NAME_BYTES_MAX} bytes without control characters that do not begin with {UNDO_PREFIX}"
+        ),
+    ))
 }
 
 /// The record of an attempt that has ended. An undo has no value.

@@ -80,21 +80,13 @@ impl Keyspace {
     ) -> Result<T, E> {
         let mut call = FunctionCall::new(self, options)?;
         loop {
-            let shared = Arc::new(Mutex::new(Some(ReadsAndWrites::default())));
-            let (keyspace, admission) = (self.clone(), Arc::clone(&call.admission));
-            let result = function(Transaction { keyspace, admission, run: Arc::clone(&shared) }).await;
-            let run = lock(&shared).take().unwrap_or_default();
+            let tx = call.open();
+            let result = function(tx.clone()).await;
+            let run = lock(&tx.run).take().unwrap_or_default();
             if call.end_run(&run, result.is_ok()).await.map_err(|error| call.advised(error))? {
                 return result;
             }
         }
-    }
-
-    /// Begins one run of a function whose commit is not a request of its own.
-    pub(crate) fn open_transaction(&self) -> Result<Transaction, Error> {
-        let admission = Arc::clone(&FunctionCall::new(self, TransactionOptions::default())?.admission);
-        let run = Arc::new(Mutex::new(Some(ReadsAndWrites::default())));
-        Ok(Transaction { keyspace: self.clone(), admission, run })
     }
 
     pub(super) fn reading_txn(&self, guards: &[Compare], reads: Vec<Operation>) -> ReadCall<Transacted> {
@@ -104,18 +96,44 @@ impl Keyspace {
     }
 }
 
-impl Transaction {
-    /// Ends a run of [`Keyspace::open_transaction`], and returns its compares and writes. It returns `None` if the
-    /// function has failed after reads that never held together, so that it must run again.
-    pub(crate) async fn close(&self, has_succeeded: bool) -> Result<Option<Txn>, Error> {
-        let run = lock(&self.run).take().unwrap_or_default();
+/// The call of a function whose commit travels with the record of a run's step. The job's time limit ends its retries.
+pub(crate) struct StepTransaction<'a> {
+    call: FunctionCall<'a>,
+    last: ReadsAndWrites,
+    is_waiting: bool,
+}
+
+impl<'a> StepTransaction<'a> {
+    pub fn new(keyspace: &'a Keyspace) -> Result<StepTransaction<'a>, Error> {
+        let call = FunctionCall::new(keyspace, TransactionOptions::default().retry(TIME_MAX))?;
+        Ok(StepTransaction { call, last: ReadsAndWrites::default(), is_waiting: false })
+    }
+
+    pub fn open(&self) -> Transaction {
+        self.call.open()
+    }
+
+    /// Ends a run, and returns its compares and writes. It returns `None` if the function must run again, because it
+    /// lacks the turn, or has failed after reads that never held together.
+    pub async fn close(&mut self, tx: &Transaction, has_succeeded: bool) -> Result<Option<Txn>, Error> {
+        self.last = lock(&tx.run).take().unwrap_or_default();
+        let (call, run) = (&mut self.call, &self.last);
         run.check()?;
         if !run.offset_guards.is_empty() {
             return Err(Error::invalid("a step cannot commit a polled batch", "start a run for each record"));
         }
-        let call = FunctionCall::new(&self.keyspace, TransactionOptions::default())?;
-        let counts = has_succeeded || call.reads_hold(&run).await?;
+        call.runs += 1;
+        self.is_waiting = has_succeeded && !call.has_turn(run);
+        let counts = if has_succeeded { !self.is_waiting } else { call.reads_hold(run).await? };
         Ok(counts.then(|| txn::document(run.guards.iter().cloned(), run.operations(), [])))
+    }
+
+    /// Waits until the function may run again.
+    pub async fn await_turn(&mut self) -> Result<(), Error> {
+        if !self.is_waiting {
+            self.call.back_off(&self.last).await;
+        }
+        self.call.await_turn().await
     }
 }
 
@@ -179,6 +197,11 @@ impl<'a> FunctionCall<'a> {
         })
     }
 
+    fn open(&self) -> Transaction {
+        let run = Arc::new(Mutex::new(Some(ReadsAndWrites::default())));
+        Transaction { keyspace: self.keyspace.clone(), admission: Arc::clone(&self.admission), run }
+    }
+
     /// Returns whether the run's result counts. Otherwise the call has the turn for its next run.
     async fn end_run(&mut self, run: &ReadsAndWrites, has_succeeded: bool) -> Result<bool, Error> {
         run.check()?;
@@ -188,17 +211,26 @@ impl<'a> FunctionCall<'a> {
             if counts {
                 return Ok(true);
             }
-            (self.turn, self.conflicts) = (None, self.conflicts + 1);
-            let pause = self.keyspace.client.settings().backoff.pause(self.conflicts, fastrand::f64());
-            if pause < self.admission.until - Instant::now() {
-                sleep(pause).await;
-                self.turn = Some(Turn::request(&self.admission.turns, run.footprint()));
-            }
+            self.back_off(run).await;
         }
+        self.await_turn().await.map(|()| false)
+    }
+
+    /// Ends the turn after a conflict, and joins the waiters if there is time for another run.
+    async fn back_off(&mut self, run: &ReadsAndWrites) {
+        (self.turn, self.conflicts) = (None, self.conflicts + 1);
+        let pause = self.keyspace.client.settings().backoff.pause(self.conflicts, fastrand::f64());
+        if pause < self.admission.until - Instant::now() {
+            sleep(pause).await;
+            self.turn = Some(Turn::request(&self.admission.turns, run.footprint()));
+        }
+    }
+
+    async fn await_turn(&self) -> Result<(), Error> {
         if let Some(turn) = &self.turn
             && turn.wait(self.admission.until).await
         {
-            return Ok(false);
+            return Ok(());
         }
         let detail =
             format!("other writes conflicted with the transaction's reads in each of {} runs", self.runs);

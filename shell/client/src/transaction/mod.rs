@@ -6,6 +6,7 @@ mod range;
 mod run;
 mod turns;
 
+pub(crate) use call::StepTransaction;
 pub use call::TransactionOptions;
 pub use range::KeyRange;
 pub(crate) use turns::Turns;
