@@ -2,7 +2,7 @@
 
 use cli_support::streams::CommandKeyspace;
 use quorate::{
-    api::streams::{JOB_KEY_BYTES_MAX, JOB_KEYS_MAX},
+    api::streams::JOB_KEYS_MAX,
     jobs::{FlowOverride, FlowPage, FlowSettings, JobKey, JobKeyLimits, JobKeyState, JobQueue, Limits},
 };
 use serde_json::json;
@@ -28,6 +28,9 @@ pub(super) async fn limit(args: &LimitJobs, json: bool) -> Result<(), Failure> {
         remote.change(group.limit(&named.stream, limits)).await?;
     }
     let reading = async {
+        if let Some(key) = &key {
+            return group.flow(&named.stream, None).key(key).await;
+        }
         let mut flow = group.flow(&named.stream, None).await?;
         while let Some(after) = flow.next.take() {
             let page = group.flow(&named.stream, Some(&after)).await?;
@@ -36,16 +39,12 @@ pub(super) async fn limit(args: &LimitJobs, json: bool) -> Result<(), Failure> {
         }
         Ok::<FlowPage, quorate::Error>(flow)
     };
-    let mut flow = remote.read(reading).await.map_err(|mut failure| {
+    let flow = remote.read(reading).await.map_err(|mut failure| {
         if has_changed {
             failure.message += "\n  The command had changed the limits.";
         }
         failure
     })?;
-    // The queue keeps a long key under a shortened name, which only the node can form.
-    if let Some(key) = key.filter(|key| key.len() <= JOB_KEY_BYTES_MAX) {
-        flow.overrides.retain(|own| own.key.bytes.as_deref() == Some(key.as_slice()));
-    }
     print_result(json, &flow, limits_text(&flow));
     Ok(())
 }

@@ -53,6 +53,14 @@ async fn keys_are_limited_paused_listed_and_cancelled() {
     let queue = cluster.json(0, "jobs show senders").await["queues"][0].take();
     assert_eq!(json!([queue["waiting"], queue["flow"]["paused"]]), json!([0, false]));
     cluster.run(3, "jobs limit nobody hooks").await;
+    // The shortened names of these keys differ only in their hashes.
+    for jobs in [1, 2] {
+        let shown = limit(&format!("--key {}{jobs} --key-concurrency {jobs}", "k".repeat(300))).await;
+        assert!(
+            shown.lines().count() == 2 && shown.ends_with(&format!(": key_concurrency {jobs}\n")),
+            "{shown}"
+        );
+    }
 
     let log = cluster.run(0, "audit --json").await;
     let records = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());

@@ -144,6 +144,13 @@ impl Group {
     }
 }
 
+impl ReadCall<FlowPage> {
+    /// Lists only the override of this key.
+    pub fn key(self, key: impl AsRef<[u8]>) -> ReadCall<FlowPage> {
+        self.parameter("key", key)
+    }
+}
+
 impl ReadCall<JobKeyPage> {
     /// Sets the maximum number of keys in the page, 1 to 100. The default is 20.
     pub fn limit(self, limit: u32) -> ReadCall<JobKeyPage> {

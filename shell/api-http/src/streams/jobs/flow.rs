@@ -13,7 +13,7 @@ use stream::{
 
 use super::{
     STREAM,
-    keys::{cursor_in, cursor_text, key_of, shown_key},
+    keys::{KEY, KEY_BASE64, cursor_in, cursor_text, key_in, key_of, shown_key},
     stream_in,
 };
 use crate::{
@@ -43,7 +43,7 @@ pub(super) fn routes() -> Vec<Route> {
     let summary = "Change the limits of a shared group in a stream, or of one key, or pause or resume them";
     let set = Route::new(Method::PUT, path, set, "setFlow", summary);
     vec![
-        reading(show, &[KEYSPACE, GROUP, STREAM, AFTER])
+        reading(show, &[KEYSPACE, GROUP, STREAM, KEY, KEY_BASE64, AFTER])
             .response(200, Content::json::<FlowPage>("The settings, and a page of the overrides."))
             .errors(&[409]),
         changing(set, &[KEYSPACE, GROUP])
@@ -54,13 +54,23 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// `GET groups/{group}/flow`.
 async fn show(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
-    let (stream, (_, after)) = (stream_in(&mut query)?, cursor_in(&mut query)?);
-    query.end("stream, after, read")?;
+    let (stream, (_, mut after)) = (stream_in(&mut query)?, cursor_in(&mut query)?);
+    let key = key_in(&mut query)?;
+    query.end("stream, key, key_base64, after, read")?;
     // The settings lie in shard 0, so no other shard's outage hides them.
     let (access, group) = (call.streams()?.partial(true), call.name());
-    let query =
-        Query::Jobs { group: group.clone(), query: JobQuery::Overrides { stream: stream.clone(), after } };
-    let (overrides, more) = access.query(query).await.map_err(of_problem)?.into_overrides()?;
+    let (overrides, more) = loop {
+        let query = JobQuery::Overrides { stream: stream.clone(), after };
+        let answer = access.query(Query::Jobs { group: group.clone(), query }).await.map_err(of_problem)?;
+        let (mut page, more) = answer.into_overrides()?;
+        let Some(key) = &key else { break (page, more) };
+        let next = page.last().filter(|_| more).map(|(last, _)| last.clone());
+        page.retain(|(own, _)| own == key);
+        match next {
+            Some(next) if page.is_empty() => after = next,
+            _ => break (page, false),
+        }
+    };
     let (queue, _) = jobs::queue_counts(&access, &group, &stream).await.map_err(of_problem)?;
     let next = overrides.last().filter(|_| more).map(|(key, _)| cursor_text(0, key));
     let shown = |(key, limits): (JobKey, KeyLimits)| FlowOverride {

@@ -44,8 +44,8 @@ const REASON: Parameter = Parameter::query(
     || json!({"type": "string", "enum": WAIT_REASONS}),
     "List only the keys that wait for this reason.",
 );
-const KEY: Parameter = Parameter::query("key", text, "List only this key, in each partition that has it.");
-const KEY_BASE64: Parameter = Parameter::query(
+pub(super) const KEY: Parameter = Parameter::query("key", text, "List only this key.");
+pub(super) const KEY_BASE64: Parameter = Parameter::query(
     "key_base64",
     || json!({"type": "string", "pattern": BASE64_PATTERN}),
     "Like `key`, with the key's bytes in base64.",
@@ -145,7 +145,7 @@ pub(super) fn key_of(text: Option<String>, base64: Option<String>) -> Result<Opt
     one_key(text.map(String::into_bytes), base64.map(String::into_bytes))
 }
 
-fn key_in(query: &mut Query) -> Result<Option<JobKey>, HttpProblem> {
+pub(super) fn key_in(query: &mut Query) -> Result<Option<JobKey>, HttpProblem> {
     one_key(query.bytes("key"), query.bytes("key_base64"))
 }
 
