@@ -1,7 +1,7 @@
 //! Changes that the recovery from a lost majority makes to a stopped replica. They are no log entries: the other
 //! replicas get their result as a snapshot.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::collections::BTreeSet;
 
 use super as apply;
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows};
@@ -11,10 +11,10 @@ use types::limits::{RESERVED_KEY_PREFIX, SHARDS_MAX};
 use types::{Entry, GroupId, LeaseId, LogPosition};
 
 use super::ApplyError;
-use crate::composite::commit::{self, CommitState};
+use crate::composite::commit::{self, CommitState, Step, StepOutcome};
 use crate::dispatch::command::Command;
 use crate::dispatch::entry::{LogCommand, decode_entry};
-use crate::features::idempotency::{IdempotencyTable, Shift};
+use crate::features::idempotency::{IdempotencyKey, IdempotencyTable, Shift};
 use crate::features::{lease::LeaseCommand, streams};
 use crate::keys::history;
 use crate::outcome::{Effect, Outcome, lease::LeaseOutcome};
@@ -85,6 +85,7 @@ fn move_ahead(
         renumber_keys(records, proven.revision, by)?;
         let shift = Shift { above: proven.revision, by };
         IdempotencyTable::of(records, index).renumber_after(proven.applied_index, &keys_across, shift)?;
+        CommitState::load(records.rows, group)?.renumber_merged(records, shift)?;
     }
     // Another client may have the same lease ID from the lost nodes, and would share the lease's locks and tokens.
     for id in leases {
@@ -151,16 +152,16 @@ fn apply_unproven(
     open_gaps(rows, group, gaps)?;
     for entry in entries {
         let decoded = decode_entry(&entry.data).ok();
-        if let Some(LogCommand { terms, command: step @ Command::Step { .. } }) = &decoded
-            && let Some(once) = &terms.once
-        {
-            found.keys_across.extend(step.record_keys(&once.key).map(Cow::into_owned));
-        }
         let command = decoded.as_ref().map(|decoded| decoded.command.inner());
         let change = if let Some(Command::Stream(own)) = command { Some(&own.change) } else { None };
         // Compacted batches have their original offsets, so the compaction is left unfinished.
         let data: &[u8] = if matches!(change, Some(Change::EndRewrite { .. })) { &[] } else { &entry.data };
         let effect = apply::apply(rows, group, LogPosition { index: entry.index, term: entry.term }, data)?;
+        if let Some(LogCommand { terms, command }) = &decoded
+            && let Some(once) = &terms.once
+        {
+            found.keys_across.extend(keys_across(command, &once.key, effect.as_ref()));
+        }
         if matches!(
             change,
             Some(Change::Create { .. } | Change::Alter { .. } | Change::Copy { .. } | Change::Restore { .. })
@@ -175,6 +176,25 @@ fn apply_unproven(
         }
     }
     Ok(found)
+}
+
+/// The keys of the idempotency records in which an entry may have stored the revisions of other shards.
+fn keys_across(command: &Command, key: &IdempotencyKey, effect: Option<&Effect>) -> Vec<Vec<u8>> {
+    let Command::Step { step, .. } = command else { return Vec::new() };
+    let (Step::Decide(decide), Some(members)) = (&**step, command.members()) else {
+        return vec![key.record_key().into_owned()];
+    };
+    // A refused Decide stores nothing, and its members are then sent alone.
+    let is_applied = matches!(
+        effect,
+        Some(Effect::Done { outcome: Outcome::Step { outcome, .. }, .. })
+            if matches!(**outcome, StepOutcome::Decided { .. })
+    );
+    let across = members
+        .iter()
+        .zip(command.member_requests(key))
+        .filter(|(member, _)| is_applied && !decide.is_at_home(member));
+    across.map(|(_, (own, _))| own.record_key().into_owned()).collect()
 }
 
 fn open_gaps(rows: &mut dyn WriteRows, group: GroupId, gaps: &mut Option<Gaps>) -> Result<(), StoreError> {

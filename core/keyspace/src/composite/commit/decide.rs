@@ -7,7 +7,7 @@ use storage::StoreError;
 use stream::Change;
 use types::limits::{OUTCOME_BYTES_MAX, TXN_READ_BYTES_MAX};
 
-use super::layout::{Draft, read_bytes};
+use super::layout::{Draft, Layout, Source, read_bytes};
 use super::state::{DecisionRecord, DraftRecords};
 use super::{run::Shard, step::Decide, vote::try_command};
 use crate::dispatch::{command::Command, run::run};
@@ -171,6 +171,15 @@ impl Shard<'_> {
 impl Decide {
     fn home(&self) -> u32 {
         self.attempt.group.shard_number().unwrap_or(0)
+    }
+
+    /// Whether a member of this merged transaction has all its keys in the home. Its response then has only revisions
+    /// of the home.
+    pub(crate) fn is_at_home(&self, member: &Member) -> bool {
+        let Layout::Txn(layout) = &self.layout else { return true };
+        let ops = layout.ops.then.iter().filter(|source| **source != Source::Boundary);
+        member.is_in_one_shard
+            && ops.skip(member.first).take(member.ops).all(|source| *source == Source::One(self.home()))
     }
 
     /// Whether a vote rules out a branch.

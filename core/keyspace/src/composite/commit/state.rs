@@ -14,7 +14,7 @@ use types::rows::{CommitRow, RaftRow};
 use super::step::{Age, Step};
 use super::{layout::Draft, part::Part};
 use crate::dispatch::command::Command;
-use crate::features::txn::Member;
+use crate::features::{idempotency::Shift, txn::Member};
 use crate::keys::bounds::{CommitFacts, Reservations};
 use crate::keys::holds::{Access, Footprint, HoldIndex};
 use crate::outcome::Outcome;
@@ -395,6 +395,24 @@ impl CommitState {
         let Some((record, bytes)) = self.decisions.remove(&attempt) else { return Ok(None) };
         self.holds.remove((Age::ZERO, attempt), &record.holds());
         erase(records, CommitRow::Decision, attempt, bytes).map(|()| Some(record))
+    }
+
+    /// Shifts the home's revisions in the drafts of merged transactions. Their Forget would otherwise give the members
+    /// their old revisions again.
+    pub(crate) fn renumber_merged(
+        &mut self,
+        records: &mut Records<'_>,
+        shift: Shift,
+    ) -> Result<(), StoreError> {
+        for (attempt, (record, bytes)) in &mut self.decisions {
+            let DraftRecords::Merged(_, _, draft) = &mut record.once else { continue };
+            shift.outcome(&mut draft.own);
+            let data = stream::encode(&*record, Vec::new());
+            erase(records, CommitRow::Decision, *attempt, *bytes)?;
+            write(records, CommitRow::Decision, *attempt, &data);
+            *bytes = data.len();
+        }
+        Ok(())
     }
 
     pub(super) fn mark_crossed(&mut self, records: &mut Records<'_>) -> Result<(), StoreError> {

@@ -53,7 +53,8 @@ impl Shift {
         }
     }
 
-    fn outcome(self, outcome: &mut Outcome) {
+    /// Shifts the revisions in an outcome of this shard.
+    pub(crate) fn outcome(self, outcome: &mut Outcome) {
         match outcome {
             Outcome::Put { revision, create_revision, .. }
             | Outcome::Operated { revision, create_revision, .. } => self.all([revision, create_revision]),
