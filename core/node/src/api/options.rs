@@ -50,7 +50,8 @@ pub struct Options {
     pub may_cross: bool,
     /// Whether a step of an attempt gives way to older requests, since the attempt may hold keys in other shards.
     pub gives_way: bool,
-    /// Whether a Prepare belongs to a transaction that consumes records in another shard, and so may exceed the disk quota.
+    /// Whether a write gets the consumers' margins of the disk and its quota, although it consumes no record itself.
+    /// Workers of durable functions set it, and the Prepares of a transaction inherit it from the whole.
     pub consumes: bool,
     /// The pause that a strong query begins or ends.
     pub pause: Option<Pause>,

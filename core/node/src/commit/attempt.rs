@@ -128,7 +128,8 @@ impl Transaction {
     }
 
     pub(super) fn consumes(&self) -> bool {
-        matches!(&self.request.op, Op::Command(whole) | Op::Once(_, whole) if consumes(whole))
+        self.request.options.consumes
+            || matches!(&self.request.op, Op::Command(whole) | Op::Once(_, whole) if consumes(whole))
     }
 
     /// Waits until no older request needs the keys in the home, if the home is the request's first shard.
