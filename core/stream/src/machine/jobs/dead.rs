@@ -65,6 +65,9 @@ impl Queue {
             && let Some(span) = self.cut_due(entry, JobState::Dying, left)?
         {
             left -= span.count();
+            if self.is_skipped(&span) {
+                continue;
+            }
             let span = match stream.contract.dead_letter {
                 Some(_) => Span { due_ms: entry.head.clock_ms + LETTER_RETRY_MS, ..span },
                 None if entry.rules >= RuleSet::Sixth => span.dead(entry),
@@ -170,16 +173,18 @@ impl SharedGroup<'_, '_> {
                 queue.first_turn(self.entry, JobState::Dead)?.map(|it| ((it.due_ms, queue.place.1), it)),
             );
         }
-        let max = self.entry.rules.limits().jobs;
-        let mut count = 0;
-        while count < max
+        let (mut count, mut left) = (0, self.entry.rules.limits().jobs);
+        while left > 0
             && let Some(((_, partition), turn)) = firsts.pop_first()
         {
             let following = self.in_queue(&stream, partition, |entry, queue| {
                 queue.due_ms[JobState::Dead] = turn.due_ms;
-                let jobs = queue.cut_turn(entry, &turn, max - count)?;
-                count += jobs.count();
-                queue.add(entry, &jobs.returned(entry))?;
+                let jobs = queue.cut_turn(entry, &turn, left)?;
+                left -= jobs.count();
+                if !queue.is_skipped(&jobs) {
+                    count += jobs.count();
+                    queue.add(entry, &jobs.returned(entry))?;
+                }
                 Ok(queue.first_turn(entry, JobState::Dead)?)
             })?;
             firsts.extend(following.map(|turn| ((turn.due_ms, partition), turn)));

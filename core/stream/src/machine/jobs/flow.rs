@@ -208,7 +208,10 @@ impl Queue {
             if span.offsets.start >= end {
                 return Ok((count, false));
             }
-            count += self.cut(entry, span, 0..end)?.count();
+            let jobs = self.cut(entry, span, 0..end)?;
+            if !self.is_skipped(&jobs) {
+                count += jobs.count();
+            }
         }
         Ok((count, true))
     }

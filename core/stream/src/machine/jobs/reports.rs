@@ -188,6 +188,9 @@ pub fn run_timer(entry: &mut Entry<'_>, group: u64, place: Place) -> Step {
     queue.remove_skipped(entry)?;
     for _ in 0..EXPIRED_PER_STEP {
         let Some(job) = queue.cut_due(entry, JobState::Running, 1)? else { break };
+        if queue.is_skipped(&job) {
+            continue;
+        }
         types::mark!("job_lease_ended");
         types::planted!(let job = Span { attempts: job.attempts - u32::from(has_bug!(ExpiryIsFree)), ..job });
         queue.add(entry, &job.failed(entry, &stream.contract, LEASE_ENDED.to_owned(), None))?;

@@ -16,6 +16,11 @@ impl Queue {
         self.tail.skipped.as_ref().map_or(0, |skipped| skipped.end)
     }
 
+    /// Whether a reset has finished a span's jobs. A search by turn still finds such a span, and must drop it.
+    pub(super) fn is_skipped(&self, span: &Span) -> bool {
+        span.offsets.end <= self.skipped_until()
+    }
+
     /// Finishes the jobs from the committed offset up to a later offset, and leaves their spans to later entries.
     pub(super) fn skip(&mut self, entry: &mut Entry<'_>, offsets: Range<u64>) -> Step {
         // No span may lie on both sides of the end.
