@@ -343,7 +343,11 @@ fn a_labelled_unique_job_keeps_its_name_after_shard_0_has_lost_its_offset() {
     let report = TxnStep::routed(Partition::new("s", partition), stream.route(SHARDS), earlier);
     shop.transact(Vec::new(), vec![report]).unwrap();
     // The cancellation of a key without jobs labels all jobs.
-    while done(jobs::cancel_key(&shop, ("g", "s"), &JobKey(Some("none".into())))).unwrap().more {}
+    while done(jobs::cancel_key(&shop, ("g", "s"), &JobKey(Some("none".into())), None))
+        .unwrap()
+        .next
+        .is_some()
+    {}
     assert_eq!(put(), 1);
     assert_eq!(shop.work(Vec::new(), 9).unwrap().len(), 1);
     assert_eq!(put(), 2);

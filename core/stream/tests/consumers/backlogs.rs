@@ -1,7 +1,10 @@
 //! Backlogs with more labelled spans than one entry visits.
 
 use stream::FlowChange::{Fair, KeyOrder};
-use stream::consume::Streams;
+use stream::consume::{
+    Streams,
+    jobs::{cancel_key, change_jobs},
+};
 use stream::*;
 use types::rows::StreamRow;
 
@@ -45,6 +48,35 @@ fn a_forward_reset_passes_any_backlog_and_keeps_the_later_jobs() {
         assert_eq!((after.counts.0, after.removed), ([0, 5, 1, 0, 1], 0));
         assert_eq!(report(&replica, &first[2..3], JobAction::Ack), [JobOutcome::Applied]);
     }
+}
+
+#[test]
+fn the_jobs_that_a_reset_has_passed_are_neither_returned_nor_cancelled() {
+    let replica = backlog(Fair(true), "cde");
+    let first = take(&replica, 5);
+    report(&replica, &first[2..3], JobAction::Reject { error: "no".into() });
+    reset(&replica, 6_001);
+    let returned = done(change_jobs(&replica, "g", JobChange::Return { stream: "s".into(), job: None }));
+    assert!(matches!(returned, Ok(Ok(ChangeResult::JobsReturned { count: 0, more: false }))));
+    assert_eq!(cancel(&replica, 'a'), 0);
+    replica.check_invariants();
+}
+
+#[test]
+fn a_cancellation_of_several_requests_keeps_the_jobs_that_arrive_between_them() {
+    let replica = backlog(Fair(true), "");
+    // Each request then has time for one entry.
+    replica.command_ms.set(5_000);
+    let step = |from| done(cancel_key(&replica, ("g", "s"), &key('a'), from)).unwrap();
+    let mut last = step(None);
+    let mut cancelled = last.count;
+    assert!(last.next.is_some());
+    while last.next.is_some() {
+        add(&replica, "a");
+        last = step(last.next);
+        cancelled += last.count;
+    }
+    assert_eq!(cancelled, 3_000);
 }
 
 #[test]

@@ -103,8 +103,9 @@ pub fn listed(replica: &Replica) -> Vec<KeyState> {
 }
 
 pub fn cancel(replica: &Replica, letter: char) -> u64 {
-    let CancelledJobs { count, more } = done(jobs::cancel_key(replica, ("g", "s"), &key(letter))).unwrap();
-    assert!(!more, "no time has passed");
+    let CancelledJobs { count, next } =
+        done(jobs::cancel_key(replica, ("g", "s"), &key(letter), None)).unwrap();
+    assert!(next.is_none(), "no time has passed");
     count
 }
 

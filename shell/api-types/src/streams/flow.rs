@@ -320,6 +320,10 @@ pub struct CancelKeyRequest {
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "base64_schema")]
     pub key_base64: Option<String>,
+    /// The `next` of the previous response. With it, the request leaves the untried jobs that were appended after the
+    /// first request.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
 }
 
 /// Response to the cancellation of a key's jobs.
@@ -328,8 +332,9 @@ pub struct CancelKeyRequest {
 pub struct KeyCancelled {
     /// Number of jobs that the request has finished.
     pub cancelled: u64,
-    /// Whether the key may have further jobs, so that the request should be repeated.
-    pub more: bool,
+    /// Present if the key may have further jobs. Repeat the request with this value as `after`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
     /// The consistency and durability guarantees that apply to this response.
     pub receipt: Receipt,
 }

@@ -200,12 +200,13 @@ async fn cancel_key(
     progress: &Progress,
     cancelled: &mut u64,
 ) -> Result<(), Failure> {
-    let group = remote.keyspace.group(&args.group);
+    let (group, mut after) = (remote.keyspace.group(&args.group), None);
     loop {
-        let step = remote.change(group.cancel_key_step(&args.stream, key)).await?;
+        let step = remote.change(group.cancel_key_step(&args.stream, key, after)).await?;
         *cancelled += step.cancelled;
         progress.add_paths(step.cancelled);
-        if !step.more {
+        after = step.next;
+        if after.is_none() {
             return Ok(());
         }
     }

@@ -119,23 +119,31 @@ impl Group {
     /// # Errors
     /// If a request fails. The call may have cancelled some jobs, and can be repeated.
     pub async fn cancel_key(&self, stream: &str, key: impl AsRef<[u8]>) -> Result<u64, Error> {
-        let mut cancelled = 0;
+        let (mut cancelled, mut after) = (0, None);
         loop {
-            let step = match self.cancel_key_step(stream, key.as_ref()).await {
+            let step = match self.cancel_key_step(stream, key.as_ref(), after).await {
                 Err(error) if cancelled > 0 => return Err(error.maybe_applied()),
                 step => step?,
             };
             cancelled += step.cancelled;
-            if !step.more {
+            after = step.next;
+            if after.is_none() {
                 return Ok(cancelled);
             }
         }
     }
 
-    /// One request of [`Group::cancel_key`], which works for about a second. Repeat it while the result has `more`.
-    pub fn cancel_key_step(&self, stream: &str, key: &[u8]) -> WriteCall<KeyCancelled> {
+    /// One request of [`Group::cancel_key`], which works for about a second. While the result has a `next`, repeat it
+    /// with that value as `after`.
+    pub fn cancel_key_step(
+        &self,
+        stream: &str,
+        key: &[u8],
+        after: Option<String>,
+    ) -> WriteCall<KeyCancelled> {
         let mut document = CancelKeyRequest::default();
         (document.stream, document.key_base64) = (stream.to_owned(), encoded(key));
+        document.after = after;
         let mut call: WriteCall<KeyCancelled> =
             self.keyspace.post(&self.path("/keys/cancel"), &document, answers::json);
         // The request has several log entries, so the node refuses an idempotency key.

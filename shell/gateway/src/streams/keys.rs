@@ -3,7 +3,7 @@
 use access::{Action, Kind, Need};
 use stream::{
     JobKey,
-    consume::jobs::{self, CancelledJobs},
+    consume::jobs::{self, CancelCursor, CancelledJobs},
 };
 use types::{Applied, Problem};
 
@@ -15,6 +15,7 @@ pub async fn cancel_key(
     streams: &NodeStreams,
     (group, stream): (&str, &str),
     key: &JobKey,
+    from: Option<CancelCursor>,
 ) -> Result<CancelledJobs, Problem> {
     let (node, keyspace) = (streams.node(), streams.keyspace());
     let reading = [
@@ -25,7 +26,7 @@ pub async fn cancel_key(
     let resource = queue_resource(keyspace, group, stream, Some(key));
     let call = Administration { action: "cancel jobs of key", resource, frees_space: true };
     let steps = async {
-        let result = jobs::cancel_key(streams, (group, stream), key).await;
+        let result = jobs::cancel_key(streams, (group, stream), key, from).await;
         result.map_err(|problem| match streams.has_applied() {
             true => Problem { applied: Applied::Unknown, ..problem },
             false => problem,

@@ -141,13 +141,12 @@ async fn a_key_is_found_and_cancelled_in_each_partition() {
     create(&node, "hooks", 4, json!(records)).await;
     assert_eq!(get(&node, "keys?stream=hooks").await["unlabelled"], 5);
     // A call works for about a second, which a busy machine can exceed.
-    let mut cancelled = 0;
+    let (mut cancelled, mut request) = (0, json!({"stream": "hooks", "key": "gone"}));
     loop {
-        let step = post(&node, "keys/cancel", json!({"stream": "hooks", "key": "gone"})).await;
+        let step = post(&node, "keys/cancel", request.clone()).await;
         cancelled += step["cancelled"].as_u64().unwrap();
-        if step["more"] == false {
-            break;
-        }
+        let Some(next) = step.get("next") else { break };
+        request["after"] = next.clone();
     }
     assert_eq!(cancelled, 1);
     let page = get(&node, "keys?stream=hooks&key=m").await;

@@ -200,17 +200,28 @@ pub(super) async fn begin_labels<S: Streams>(
     label(streams, group, Labels::none(LabelCursor { at, stream_id, first_token: 0, offset: 0 })).await
 }
 
+/// The work that a [`cancel_key`] has left.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CancelCursor {
+    /// The stream that the first call has found.
+    pub stream_id: u64,
+    /// The first partition that may still have jobs to cancel.
+    pub partition: u32,
+    /// The ends of the partitions from there on, as the first call has read them. No producer can thus prolong the work.
+    pub ends: Vec<u64>,
+}
+
 /// The progress of [`cancel_key`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CancelledJobs {
     /// Number of the jobs that this call has finished.
     pub count: u64,
-    /// Whether the key may have further jobs, so that the caller should call again.
-    pub more: bool,
+    /// The cursor for the next call, if the key may have further jobs.
+    pub next: Option<CancelCursor>,
 }
 
-/// Finishes the waiting, retrying, dying and dead jobs of a key, for about a second. Jobs that are appended meanwhile
-/// may remain, and running jobs do. It first labels the jobs that no take has needed to know.
+/// Finishes the waiting, retrying, dying and dead jobs of a key, for about a second. Running jobs remain, and so do the
+/// untried jobs that were appended after the call without a cursor. It labels the jobs that no take has needed to know.
 ///
 /// # Errors
 /// A failure may follow some cancellations. `Limit` says that the queue has too many labels to find the key's later jobs.
@@ -218,6 +229,7 @@ pub async fn cancel_key<S: Streams>(
     streams: &S,
     (group, stream): (&str, &str),
     key: &JobKey,
+    from: Option<CancelCursor>,
 ) -> Result<CancelledJobs, S::Error> {
     let (end_ms, mut unavailable) = (streams.now_ms() + OFFERS_MS_MAX, Vec::new());
     let (stream_id, partitions) =
@@ -225,14 +237,23 @@ pub async fn cancel_key<S: Streams>(
     if let Some(stopped) = unavailable.first() {
         return Err(Refusal::ShardStopped(stopped.shard).into());
     }
+    let CancelCursor { stream_id, partition: first, ends } = from.unwrap_or_else(|| CancelCursor {
+        stream_id,
+        partition: 0,
+        ends: partitions.iter().map(|(_, bounds)| bounds.stable).collect(),
+    });
     let (mut count, mut has_progressed) = (0, false);
-    for (partition, bounds) in partitions {
-        let (at, before) = (Partition::new(stream, partition), bounds.stable);
+    for (passed, ((partition, bounds), end)) in
+        partitions.into_iter().skip(first as usize).zip(&ends).enumerate()
+    {
+        // A client may have made up the cursor.
+        let (at, before) = (Partition::new(stream, partition), bounds.stable.min(*end));
         let mut cursor = None::<LabelCursor>;
         loop {
             // Each call does some work, however many partitions precede it.
             if has_progressed && streams.now_ms() >= end_ms {
-                return Ok(CancelledJobs { count, more: true });
+                let next = Some(CancelCursor { stream_id, partition, ends: ends[passed..].to_vec() });
+                return Ok(CancelledJobs { count, next });
             }
             // The cancellation comes first, since a full disk takes no labels.
             let change = JobChange::CancelKey { at: at.clone(), stream_id, key: key.clone(), before };
@@ -256,7 +277,7 @@ pub async fn cancel_key<S: Streams>(
             });
         }
     }
-    Ok(CancelledJobs { count, more: false })
+    Ok(CancelledJobs { count, next: None })
 }
 
 /// Labels some jobs for an operator, and returns a cursor that has moved.

@@ -14,7 +14,9 @@ mod work;
 pub use batches::{BatchBudget, JobBatches, read_batches};
 pub use dead_letters::append_dead_letters;
 pub use inspect::{JobCursor, JobPage, QueueCounts, job_counts, list_jobs, prepare_cancel, queue_counts};
-pub use keys::{CancelledJobs, ListedKey, OfferedTakes, cancel_key, list_keys, take_with_labels};
+pub use keys::{
+    CancelCursor, CancelledJobs, ListedKey, OfferedTakes, cancel_key, list_keys, take_with_labels,
+};
 pub use records::Job;
 pub use round::{BACKLOG_MS_MAX, Backlog, ROUND_REQUESTS_MAX, Share, undo_shares, work_together};
 pub use waiter::{Waiter, await_jobs};

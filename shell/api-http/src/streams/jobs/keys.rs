@@ -10,7 +10,7 @@ use quorate_api::streams::{
 use serde_json::json;
 use stream::{
     JobKey, JobState, KeyCursor, KeyState, WaitReason,
-    consume::jobs::{self, CancelledJobs, ListedKey},
+    consume::jobs::{self, CancelCursor, CancelledJobs, ListedKey},
     limits::STREAM_PARTITIONS_MAX,
 };
 use types::Problem;
@@ -131,13 +131,31 @@ async fn find(
 
 /// `POST groups/{group}/keys/cancel`.
 async fn cancel(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    let CancelKeyRequest { stream, key, key_base64 } = call.document(body).await?;
+    let CancelKeyRequest { stream, key, key_base64, after } = call.document(body).await?;
     let key = key_of(key, key_base64)?.ok_or_else(|| invalid_field("key", "it is missing"))?;
+    let malformed = || invalid_field("after", "it is not the `next` of the previous response");
+    let from = after.map(|text| cancel_cursor_of(&text).ok_or_else(malformed)).transpose()?;
     let call = call.strong();
     let (access, group) = (call.fenced_streams()?, call.name());
-    let CancelledJobs { count, more } =
-        cancel_key(&access, (group.as_str(), stream.as_str()), &key).await.map_err(of_problem)?;
-    Ok(receipt::ok(&access.receipt()?, |receipt| KeyCancelled { cancelled: count, more, receipt }))
+    let CancelledJobs { count, next } =
+        cancel_key(&access, (group.as_str(), stream.as_str()), &key, from).await.map_err(of_problem)?;
+    let next = next.map(cancel_cursor_text);
+    Ok(receipt::ok(&access.receipt()?, |receipt| KeyCancelled { cancelled: count, next, receipt }))
+}
+
+/// The stream's ID, the partition and the ends, with dots between them.
+fn cancel_cursor_text(CancelCursor { stream_id, partition, ends }: CancelCursor) -> String {
+    let numbers = [stream_id, partition.into()].into_iter().chain(ends);
+    Vec::from_iter(numbers.map(|number| number.to_string())).join(".")
+}
+
+fn cancel_cursor_of(text: &str) -> Option<CancelCursor> {
+    let mut numbers = text.split('.');
+    let stream_id = params::number::<u64>(numbers.next()?)?;
+    let partition = params::number::<u32>(numbers.next()?)?;
+    let ends: Vec<u64> = numbers.map(params::number::<u64>).collect::<Option<_>>()?;
+    let is_valid = (1..=STREAM_PARTITIONS_MAX.saturating_sub(partition) as usize).contains(&ends.len());
+    is_valid.then_some(CancelCursor { stream_id, partition, ends })
 }
 
 /// The key in a request's body, if it has one.
@@ -221,6 +239,15 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn the_cursor_of_a_cancellation_is_read_as_it_was_written() {
+        let cursor = CancelCursor { stream_id: 7, partition: 2, ends: vec![0, 6_000] };
+        assert_eq!(cancel_cursor_of(&cancel_cursor_text(cursor.clone())), Some(cursor));
+        for text in ["", "7.2", "7.2.x", "7.1024.5"] {
+            assert_eq!(cancel_cursor_of(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn the_documented_reasons_are_those_of_the_core() {

@@ -162,7 +162,8 @@ impl Queue {
 
     async fn cancel_backlog(&self, client: &Customer, stream: &'static str, key: u64) {
         let sent_us = client.now_us();
-        let times_us = match cancel_key(&Connection::new(client), (GROUP, stream), &job_key(key)).await {
+        let times_us = match cancel_key(&Connection::new(client), (GROUP, stream), &job_key(key), None).await
+        {
             Ok(cancelled) if cancelled.count == 0 => return,
             Ok(_) => sent_us..client.now_us(),
             // Any failure may follow some cancellations.
