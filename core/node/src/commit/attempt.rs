@@ -232,6 +232,7 @@ impl Transaction {
         };
         let mut request = Request::new(self.home.keyspace.clone(), op);
         (request.options.ack, request.options.gives_way) = (self.request.options.ack, gives_way);
+        request.options.consumes = self.request.options.consumes;
         request.options.session = self.request.options.session.clone();
         request.options.session.join(&attempt.session);
         self.home.task.call_at(self.home.group, request).await

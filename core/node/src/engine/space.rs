@@ -207,7 +207,7 @@ impl EngineContext<'_> {
     }
 
     /// Returns the error for a change that has no room on this node, or on so many peers that it could not be
-    /// committed. `is_of_consumer`: the command is a part of a transaction that consumes records in another shard.
+    /// committed. `is_of_consumer`: the request has the option `consumes`.
     pub(crate) fn refuse_for_space(
         &self,
         group: GroupId,
