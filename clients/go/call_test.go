@@ -388,7 +388,7 @@ func TestMirrorsStartOutlastsTheBudget(t *testing.T) {
 }
 
 func TestCancellationThatFailsHalfwayIsPartlyApplied(t *testing.T) {
-	k, _ := scripted(t, ok(`{"cancelled":2,"more":true}`), refuse(ErrQuotaExceeded, ""))
+	k, _ := scripted(t, ok(`{"cancelled":2,"next":"1.0.9"}`), refuse(ErrQuotaExceeded, ""))
 	_, err := k.Group("g").CancelKey(background, "s", "a")
 	expect(t, err, ErrQuotaExceeded, Unknown)
 }

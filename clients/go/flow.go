@@ -309,13 +309,14 @@ type KeyCancelled struct {
 // backlog needs several requests: after an error, the result counts the jobs of the earlier requests.
 func (g Group) CancelKey(ctx context.Context, stream, key string) (KeyCancelled, error) {
 	var result KeyCancelled
+	body := object{"stream": stream, "key_base64": encode(key)}
 	for {
 		var wire struct {
 			Cancelled int64
-			More      bool
+			Next      string
 		}
 		r := g.keyspace.request(idempotent, "POST", "groups", g.name, "keys", "cancel")
-		got, err := r.json(object{"stream": stream, "key_base64": encode(key)}).send(ctx, &wire)
+		got, err := r.json(body).send(ctx, &wire)
 		if e := asError(err); e != nil && result.Cancelled > 0 {
 			partial := *e
 			partial.Applied = Unknown
@@ -324,8 +325,9 @@ func (g Group) CancelKey(ctx context.Context, stream, key string) (KeyCancelled,
 		if err != nil {
 			return result, err
 		}
-		if result = (KeyCancelled{result.Cancelled + wire.Cancelled, got.receipt}); !wire.More {
+		if result = (KeyCancelled{result.Cancelled + wire.Cancelled, got.receipt}); wire.Next == "" {
 			return result, nil
 		}
+		body["after"] = wire.Next
 	}
 }

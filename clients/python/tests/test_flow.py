@@ -106,10 +106,11 @@ def test_a_handler_snoozes_its_key(keyspace: Keyspace) -> None:
 def test_a_cancellation_that_fails_halfway_is_partly_applied(monkeypatch: pytest.MonkeyPatch) -> None:
     problem = {"code": "QUOTA_EXCEEDED", "applied": "not_applied", "detail": "", "next_step": "", "status": 507}
     refusal = {**problem, "retry_safe": False}
-    script(monkeypatch, ok(cancelled=2, more=True), lambda: Answer(507, {}, json.dumps(refusal).encode()))
+    sent = script(monkeypatch, ok(cancelled=2, next="1.0.9"), lambda: Answer(507, {}, json.dumps(refusal).encode()))
     with Client(["127.0.0.1:1"]) as client, pytest.raises(QuotaExceededError) as raised:
         client.keyspace("default").group("senders").cancel_key("jobs", "a")
     assert raised.value.applied == "unknown"
+    assert [json.loads(message.body or b"").get("after") for message in sent] == [None, "1.0.9"]
 
 
 def test_a_worker_is_idle_only_after_a_take_without_results(monkeypatch: pytest.MonkeyPatch) -> None:

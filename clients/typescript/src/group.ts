@@ -282,15 +282,17 @@ export class Group {
    * needs several requests, so some jobs may be cancelled before an error.
    */
   async cancelKey(stream: string, key: Bytes, options?: CallOptions): Promise<KeyCancelled> {
-    const body = writeJson({ stream, key_base64: toBase64(key) });
-    const request = { method: 'POST', path: `${this.#path}/keys/cancel`, kind: 'idempotent', body } as const;
+    let after: string | undefined;
     for (let cancelled = 0; ;) {
-      const step = this.channel.send<{ cancelled: number; more: boolean }>(request, options);
+      const body = writeJson({ stream, key_base64: toBase64(key), after });
+      const request = { method: 'POST', path: `${this.#path}/keys/cancel`, kind: 'idempotent', body } as const;
+      const step = this.channel.send<{ cancelled: number; next?: string }>(request, options);
       const { json, receipt } = await step.catch((error: unknown) => {
         throw cancelled > 0 && error instanceof QuorateError ? amended(error, { applied: 'unknown' }) : error;
       });
       cancelled += json.cancelled;
-      if (!json.more) return { cancelled, receipt };
+      after = json.next;
+      if (after === undefined) return { cancelled, receipt };
     }
   }
 

@@ -215,7 +215,7 @@ test("a sync names the mirror's failure", async (t) => {
 });
 
 test('a cancellation that fails halfway is partly applied', async () => {
-  const { keyspace } = scripted(ok({ cancelled: 2, more: true }), refuse('QUOTA_EXCEEDED'));
+  const { keyspace } = scripted(ok({ cancelled: 2, next: '1.0.9' }), refuse('QUOTA_EXCEEDED'));
   await assert.rejects(keyspace.group('g').cancelKey('s', 'a'), { code: 'QUOTA_EXCEEDED', applied: 'unknown' });
 });
 

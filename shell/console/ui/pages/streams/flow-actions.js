@@ -106,7 +106,7 @@ export function changePause(target, verb, key) {
 
 /** @param {Target} target @param {string} key */
 function cancelBacklog(target, key) {
-  const { stream, waiting, retrying, dying, dead } = target.queue;
+  const { stream } = target.queue;
   const bytes = fromBase64(key);
   const progress = h('div.muted', { role: 'status' });
   let cancelled = 0;
@@ -126,13 +126,12 @@ function cancelBacklog(target, key) {
     ],
     command: () => command(target, 'cancel', key),
     async run() {
-      // A producer can append faster than the requests cancel, so the queue's earlier backlog bounds them.
-      const most = cancelled + waiting + retrying + dying + dead;
+      const json = { stream, key_base64: key };
       for (;;) {
-        const { data } = await request('POST', urlOf(target, 'keys/cancel'), { json: { stream, key_base64: key } });
+        const { data } = await request('POST', urlOf(target, 'keys/cancel'), { json });
         cancelled += data.cancelled;
-        if (!data.more) return cancelled ? `${summary()}.` : `The ${subject(target, key)} has no job to cancel.`;
-        if (cancelled >= most) return `${summary()}. It may have further jobs.`;
+        if (!data.next) return cancelled ? `${summary()}.` : `The ${subject(target, key)} has no job to cancel.`;
+        json.after = data.next;
         render(progress, `${summary()} so far.`);
       }
     },

@@ -244,27 +244,29 @@ class Group(NamedGroup):
         """Finishes all jobs of a key that do not run. A running job may fail and retry, so pause the key first. A large
         backlog needs several requests, so some jobs may be cancelled before an error.
         """
+        document = {"stream": stream, **given_base64("key", key)}
         request = Request(
             "POST",
             f"{self.path}/keys/cancel",
-            lambda answer: (answer.json["cancelled"], answer.json["more"], answer.receipt),
+            lambda answer: (answer.json["cancelled"], answer.json.get("next"), answer.receipt),
             headers=self.keyspace.write_headers(),
-            body=as_json({"stream": stream, **given_base64("key", key)}),
+            body=as_json(document),
             changes=True,
             repeatable=True,
         )
         total = 0
         while True:
             try:
-                cancelled, more, receipt = self.keyspace.client.call(request)
+                cancelled, after, receipt = self.keyspace.client.call(request)
             except QuorateError as failure:
                 if total:
                     failure.problem = replace(failure.problem, applied="unknown")
                     failure.args = (failure.problem,)
                 raise
             total += cancelled
-            if not more:
+            if after is None:
                 return KeyCancelled(total, receipt)
+            request = replace(request, body=as_json({**document, "after": after}))
 
     def describe(self, *, read: str | None = None, partial: bool = False) -> GroupInfo:
         """Returns the committed offset, lag and owner of each partition.
