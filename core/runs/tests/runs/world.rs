@@ -95,7 +95,7 @@ impl Streams for World {
     }
 
     async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Problem> {
-        let results = stream::locate(&*self.store.borrow(), GROUP, &fetch).unwrap().load();
+        let results = stream::locate(&self.store.borrow(), GROUP, &fetch).unwrap().load();
         Ok(results)
     }
 
