@@ -26,6 +26,30 @@ fn the_first_take_already_passes_a_flood() {
 }
 
 #[test]
+fn an_idle_request_soon_asks_again_only_if_a_job_waits_for_a_slot() {
+    let cases = [
+        (KeyOrder(Some(true)), "aa", [5, 10, 20, 40, 80, 100]),
+        (Concurrency(Some(1)), "--", [5, 10, 20, 40, 80, 100]),
+        (KeyOrder(Some(true)), "a", [100; 6]),
+    ];
+    for (limit, letters, expected_ms) in cases {
+        let replica = queue(&[limit]);
+        add(&replica, letters);
+        assert_eq!(take(&replica, 9).len(), 1);
+        let sources = vec![JobSource { stream: at().stream, bounds: None }];
+        let (names, states) = ([at().stream], done(jobs::queues(&replica, "g", sources)).unwrap());
+        let mut waiter = jobs::Waiter::default();
+        let mut wait_ms = || {
+            let before_ms = replica.now_ms();
+            done(waiter.wait(&replica, &names, &states, HOUR_MS, || std::future::ready(()))).unwrap();
+            replica.now_ms() - before_ms
+        };
+        assert_eq!(wait_ms(), 0, "the first wait is for the turn");
+        assert_eq!(expected_ms.map(|_| wait_ms()), expected_ms, "{letters}");
+    }
+}
+
+#[test]
 fn a_slow_request_that_meets_the_first_key_still_gets_jobs() {
     let replica = queue(&[]);
     add(&replica, "aab");

@@ -4,22 +4,27 @@
 //! the request with the turn waits for records. A new job therefore wakes one request, and not all of them.
 
 use crate::{
-    Partition, QueueState,
+    JobState, Partition, QueueState,
     consume::{
         Streams,
         poll::{BUSY_WAIT_MS, IDLE_WAIT_MS, wait_for},
     },
 };
 
+/// First wait for the slot of a running job, in milliseconds. A result wakes no fetch, so the wait bounds the rate of an
+/// ordered key. Each further wait doubles, so slow jobs cause few queries.
+const SLOT_WAIT_MS: u64 = 5;
+
 /// A request that may wait for jobs. Dropping a `Turn` passes it to the next idle request.
 #[derive(Debug)]
 pub struct Waiter<Turn> {
     turn: Option<Turn>,
+    slot_wait_ms: u64,
 }
 
 impl<Turn> Default for Waiter<Turn> {
     fn default() -> Self {
-        Waiter { turn: None }
+        Waiter { turn: None, slot_wait_ms: SLOT_WAIT_MS }
     }
 }
 
@@ -41,15 +46,25 @@ impl<Turn> Waiter<Turn> {
         streams: &S,
         names: &[String],
         queues: &[Vec<QueueState>],
-        left_ms: u64,
+        mut left_ms: u64,
         next_turn: impl FnOnce() -> F,
     ) -> Result<(), S::Error> {
         if self.turn.is_some() {
+            if queues.iter().flatten().any(may_lack_slot) {
+                left_ms = left_ms.min(self.slot_wait_ms);
+                self.slot_wait_ms = self.slot_wait_ms.saturating_mul(2);
+            }
             return await_jobs(streams, names, queues, left_ms).await;
         }
         self.turn = Some(next_turn().await);
         Ok(())
     }
+}
+
+/// Whether the end of a running job may let a waiting job start, in a queue that has no ready job.
+fn may_lack_slot(queue: &QueueState) -> bool {
+    let has_backlog = queue.counts[JobState::Waiting] > 0 || queue.bounds.stable > queue.next;
+    has_backlog && queue.counts[JobState::Running] > 0
 }
 
 /// Waits for at most `left_ms`, until the queues of these streams may have a ready job.
