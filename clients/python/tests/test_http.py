@@ -173,6 +173,17 @@ def test_closing_ends_the_wait_of_another_thread(server: Server) -> None:
     assert failure.applied == "unknown"
 
 
+def test_a_silent_address_does_not_hide_the_next_of_its_host(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    server.responses = [whole(b"value")]
+    # A listener whose backlog is full does not answer.
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as silent, socket.create_connection(silent.getsockname()):
+        targets = [silent.getsockname(), server.listener.getsockname()]
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", target) for target in targets]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+        with Client(f"localhost:{targets[1][1]}", deadline_s=10, retry=NO_RETRIES) as client:
+            assert client.call(write()) == b"value"
+
+
 def test_an_endpoint_may_have_a_path_and_no_proxy_is_used(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("http_proxy", "HTTP_PROXY", "ALL_PROXY"):
         monkeypatch.setenv(name, f"http://{server.endpoint}")

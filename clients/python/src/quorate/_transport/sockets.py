@@ -31,7 +31,7 @@ class Socket:
     @classmethod
     def open(cls, address: Address, tls: ssl.SSLContext | None, deadline: Deadline) -> Socket:
         """Connects, and completes the handshake of TLS."""
-        opened = socket.create_connection((address.host, address.port), _wait_s(deadline))
+        opened = _connect(address, deadline)
         try:
             opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
@@ -162,6 +162,24 @@ class AsyncSocket(asyncio.BufferedProtocol):
     def _wake(self) -> None:
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
+
+
+def _connect(address: Address, deadline: Deadline) -> socket.socket:
+    """Tries the host's addresses in turn. Each gets a share of the time, so a silent address does not hide the next."""
+    found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
+    failure = OSError(f"{address.host} has no address")
+    for tried, (family, kind, protocol, _, target) in enumerate(found):
+        wait_s = _wait_s(deadline) / (len(found) - tried)
+        try:
+            with contextlib.ExitStack() as cleanup:
+                opened = cleanup.enter_context(socket.socket(family, kind, protocol))
+                opened.settimeout(wait_s)
+                opened.connect(target)
+                cleanup.pop_all()
+                return opened
+        except OSError as refusal:
+            failure = refusal
+    raise failure
 
 
 def _wait_s(deadline: Deadline) -> float:
