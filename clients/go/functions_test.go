@@ -3,6 +3,7 @@
 package quorate_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -207,5 +208,54 @@ func TestConflictingStepsTakeTurns(t *testing.T) {
 	// A step finds its keys, may lose to the holder of the turn, and then has the turn.
 	if calls.Load() > 3*runs {
 		t.Errorf("%d steps have run %d times", runs, calls.Load())
+	}
+}
+
+func TestStaleJobAndLargeValueFailTheirSteps(t *testing.T) {
+	f := server.Keyspace(t, nil).Function("fail")
+	var firstJob *quorate.Job
+	work := workOf(f, 1, func(run *quorate.Run, _ any) (_ any, err error) {
+		switch run.ID {
+		case "FENCED":
+			finish := func(tx *quorate.Tx) (any, error) { tx.FinishJob(firstJob); return nil, nil }
+			_, err = run.Transaction("a", finish, quorate.Attempts(1))
+		case "too large":
+			_, err = run.Step("a", func(context.Context, quorate.Step) (string, error) { return strings.Repeat("x", 1<<20), nil })
+		}
+		return fmt.Sprint(err), nil
+	})
+	replay := work.Handler
+	work.Handler = func(ctx context.Context, job *quorate.Job) error {
+		firstJob = cmp.Or(firstJob, job)
+		return replay(ctx, job)
+	}
+	for _, id := range []string{"nil", "FENCED", "too large"} {
+		must(f.Start(ctx, quorate.NewRun{ID: id}))
+		server.RunUntilIdle(t, work)
+		equal(t, must(f.Show(ctx, id)).State, quorate.RunCompleted)
+		if text := must(f.Result[string](ctx, id)); !strings.Contains(text, id) {
+			t.Errorf("the step of run %s has ended with %s", id, text)
+		}
+	}
+}
+
+func TestReturnDuringAStepFailsTheRun(t *testing.T) {
+	f := server.Keyspace(t, nil).Function("hasty")
+	must(f.Start(ctx, quorate.NewRun{ID: "1"}))
+	var undos int
+	server.RunUntilIdle(t, workOf(f, 1, func(run *quorate.Run, _ any) (any, error) {
+		undo := quorate.Undo(func(context.Context, quorate.Step) error { undos++; return nil })
+		_, err := run.Step("book", func(context.Context, quorate.Step) (any, error) { return nil, nil }, undo)
+		begun := make(chan struct{})
+		go run.Step("slow", func(stepping context.Context, _ quorate.Step) (any, error) {
+			close(begun)
+			<-stepping.Done()
+			return nil, stepping.Err()
+		})
+		<-begun
+		return nil, err
+	}))
+	if text := failureOf(t, f, "1").Error; !strings.Contains(text, "returned during a step") || undos != 1 {
+		t.Errorf("the run has failed with %s after %d undos", text, undos)
 	}
 }

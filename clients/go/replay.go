@@ -136,6 +136,10 @@ func (r *Run) replay(body func(*Run, string) (string, error)) error {
 	r.Version, r.idempotencyPrefix = outcome.Run.Version, outcome.Run.IdempotencyPrefix
 	go r.keepTicking()
 	result, err := caught(func() (string, error) { return body(r, outcome.Run.Input) })
+	var isBusy bool
+	if r.locked(func() { isBusy = r.isBusy }); isBusy && err == nil {
+		err = invalid("the function has returned during a step", "wait for each step")
+	}
 	if err = cmp.Or(err, r.checkRunning(KindStep)); err == nil {
 		_, err = r.commit(runCommit{End: true, Result: result})
 	}
@@ -147,11 +151,11 @@ func (r *Run) replay(body func(*Run, string) (string, error)) error {
 
 // fail records the function's error, and runs the undos.
 func (r *Run) fail(err error) error {
-	var undos []stepCall
-	r.locked(func() { err, r.mistake, undos = cmp.Or(r.mistake, err), nil, r.undos })
+	r.locked(func() { err, r.mistake = cmp.Or(r.mistake, err), nil })
 	// The unsent steps go first, since their refusal must not prevent the error's record.
 	_ = r.flush()
-	r.locked(func() { r.mistake = nil })
+	var undos []stepCall
+	r.locked(func() { r.mistake, undos = nil, r.undos })
 	if isObstacle(err, false) {
 		return err
 	}
@@ -166,7 +170,7 @@ func (r *Run) fail(err error) error {
 		return err
 	}
 	for _, undo := range slices.Backward(undos) {
-		if _, err := r.call(undo.name, func() (string, error) { return r.attempt(undo) }); err != nil {
+		if _, err := r.attempt(undo); err != nil {
 			return err
 		}
 	}
@@ -239,6 +243,9 @@ func (r *Run) send(commit runCommit) (isApplied bool, _ error) {
 		r.locked(func() { r.progress = cmp.Or(r.progress, commit.Progress) })
 	}
 	switch err := r.check(); {
+	case isApplied && commit.Txn != nil && r.ctx.Err() == nil:
+		// The writes need their undo, even if another goroutine has made a mistake meanwhile.
+		return true, nil
 	case err != nil || refusal == nil:
 		return isApplied, err
 	case commit.Txn == nil:
@@ -267,7 +274,8 @@ func (r *Run) exchangePage(kind string, arguments any) (runOutcome, error) {
 		r.leave(runExit{err: err})
 		return outcome, err
 	case outcome.Problem != nil:
-		if outcome.Problem.Code == ErrFenced {
+		// A step's own writes can be fenced too. If the run is fenced instead, the commit of that failure shows it.
+		if commit, _ := arguments.(runCommit); outcome.Problem.Code == ErrFenced && commit.Txn == nil {
 			r.leave(runExit{action: actionSnooze, delay: claimAgainAfter})
 		}
 		return outcome, outcome.Problem
@@ -316,6 +324,10 @@ func recordOf[T any](value T, err error) (string, error) {
 		return "", err
 	}
 	text, err := toJSON(value)
+	if len(text) > stepValueBytesMax {
+		detail := fmt.Sprintf("a value of %d bytes is too large to record", len(text))
+		return "", Reject(invalid(detail, "store it in a key, and pass the key"))
+	}
 	return text, Reject(err)
 }
 

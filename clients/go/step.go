@@ -17,8 +17,8 @@ import (
 const (
 	// undoPrefix begins the name of the step that undoes another step.
 	undoPrefix = "undo:"
-	// stepNameBytesMax is the server's limit.
-	stepNameBytesMax = 128
+	// stepNameBytesMax and stepValueBytesMax are the server's limits on a step's name and value.
+	stepNameBytesMax, stepValueBytesMax = 128, 1 << 20
 	// stepConflictsFor limits the repetitions of a step's transaction. The job's time limit usually comes first.
 	stepConflictsFor = 24 * time.Hour
 )

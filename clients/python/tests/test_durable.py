@@ -1,6 +1,7 @@
 """Durable functions against one real node."""
 
 import asyncio
+import contextlib
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -95,13 +96,17 @@ def test_a_run_repeats_no_step_across_its_waits(quorate_keyspace: Keyspace, quor
 def test_a_failed_run_is_undone_or_resumed(quorate_keyspace: Keyspace, quorate_server: Server) -> None:
     shop, events, is_mended = quorate_keyspace, list[object](), False
 
+    def reserve(tx: Transaction) -> str:
+        tx.increment("tea", -1)
+        return "tea"
+
     def ship(step: Step) -> None:
         events.append(step.attempt)
         raise OSError("no route")
 
     @shop.function("order")
     def order(run: Run, _: None) -> None:
-        run.transaction("reserve", lambda tx: tx.increment("tea", -1), undo=lambda tx: tx.increment("tea", 1))
+        run.transaction("reserve", reserve, undo=lambda tx: tx.increment(tx.value, 1))
         run.step(
             "charge", lambda step: "payment 7", undo=lambda step: events.append((step.value, shop.get("tea").text))
         )
@@ -138,7 +143,7 @@ def test_a_failed_run_is_undone_or_resumed(quorate_keyspace: Keyspace, quorate_s
 def test_a_mistake_fails_only_its_own_run(quorate_keyspace: Keyspace, quorate_server: Server) -> None:
     mistakes: dict[str, Any] = {
         "two steps with the name": lambda run: [run.step("a", lambda step: 1) for _ in range(2)],
-        "during the step a": lambda run: run.step("a", lambda step: run.sleep("b", 1), attempts=1),
+        "during the step a": lambda run: run.step("a", lambda step: run.sleep("b", 1)),
         "not a valid name": lambda run: run.step("a\n", lambda step: pytest.fail("the step has run")),
         "value is not JSON": lambda run: run.step("a", lambda step: {1}),
         "result has 600002 bytes": lambda run: "x" * 600_000,
@@ -221,5 +226,42 @@ def test_children_count_once_and_a_task_is_cancelled(quorate_async_keyspace: Asy
         assert (shown.run.state, shown.run.children_ended, calls) == ("cancelled", count, {"undo": 1})
         assert [step.value for step in shown.steps if step.name == "note"] == [[n * n for n in range(count)]]
         assert (await shop.get("sum")).text == str(sum(range(0, count, 10)))
+
+    asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
+
+
+def test_no_use_of_asyncio_skips_an_undo(quorate_async_keyspace: AsyncKeyspace) -> None:
+    shop = quorate_async_keyspace
+
+    async def await_cancelled(step: AsyncStep) -> None:
+        (future := asyncio.Future[None]()).cancel()
+        await future
+
+    @shop.function("order")
+    async def order(run: AsyncRun, _: None) -> None:
+        book = run.transaction("book", lambda tx: tx.increment(run.id), undo=lambda tx: tx.increment(run.id, -1))
+        if run.id == "begins during":
+            await asyncio.gather(book, run.sleep("beside", 1))
+        await book
+        with contextlib.suppress(InvalidArgumentError, TimeoutError):
+            match run.id:
+                case "two steps":
+                    await run.sleep("book", 1)
+                case "abandoned":
+                    await asyncio.wait_for(run.step("slow", lambda step: asyncio.Event().wait()), 0.01)
+                case "cancelled task":
+                    await run.step("inner", await_cancelled, attempts=1)
+                case _:
+                    await order.cancel(run.id)
+                    async with asyncio.TaskGroup() as group:
+                        group.create_task(run.sleep("rest", HOUR_S))
+
+    async def main() -> None:
+        for cause in ("begins during", "two steps", "abandoned", "cancelled task", "was cancelled"):
+            await order.start(cause)
+            await order.worker(on_error=lambda failure, job: None).run_until_idle()
+            with pytest.raises((RunFailed, RunCancelled)) as ended:
+                await order.result(cause, 0)
+            assert (cause in str(ended.value.run.error), (await shop.get(cause)).text) == (True, "0")
 
     asyncio.run(asyncio.wait_for(main(), PATIENCE_S))

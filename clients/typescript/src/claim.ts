@@ -42,8 +42,6 @@ export interface Commit {
   last?: NewStep;
   /** The encoded transaction of that step. */
   txn?: string;
-  /** Whether the transaction has tokens of its own. If the run is fenced instead, the next commit shows it. */
-  hasTokens?: boolean;
   fields?: object;
 }
 
@@ -153,6 +151,10 @@ export class Claims {
 export class Claim {
   run = { input: 'null', version: 0, idempotency_prefix: '' };
   readonly records = new Map<string, WireStep>();
+  /** The values of the steps that have had their effects, in this replay or before. */
+  readonly completed = new Map<string, string | undefined>();
+  /** A wrong call. A replay might not repeat it, so it fails the run even if it is caught. */
+  mistake: unknown;
   progress: string | undefined;
   ending: Ending | undefined;
   /** The error of a refused commit. Records are lost with it, so it fails the run even if it is caught. */
@@ -201,6 +203,7 @@ export class Claim {
   check(isNew = false): void {
     if (this.ending) throw EXIT;
     if (this.refusal) throw this.refusal;
+    if (isNew && this.mistake) throw this.mistake;
     if (isNew && this.forward.aborted) throw new Cancelled();
   }
 
@@ -239,24 +242,26 @@ export class Claim {
     return sending;
   }
 
-  async #commit({ last, txn, hasTokens, fields }: Commit): Promise<boolean | QuorateError> {
+  async #commit({ last, txn, fields }: Commit): Promise<boolean | QuorateError> {
     const [steps, { progress }] = [last ? [...this.#steps, last] : this.#steps, this];
     [this.#steps, this.#unsentBytes, this.progress] = [[], 0, undefined];
     const sequence = steps.length > 0 || progress || fields ? ++this.#sequence : this.#applied;
     const text = JSON.stringify({ after: this.#applied, sequence, steps, progress, ...fields });
     const part = `"commit":${txn ? `${text.slice(0, -1)},"txn":${txn}}` : text}`;
-    const { verdict, refusal } = await this.#operate(part, hasTokens);
+    const { verdict, refusal } = await this.#operate(part, txn !== undefined);
     if (refusal && !txn) this.refusal = refusal;
     if (verdict === 'continue') this.#applied = sequence;
     else if (txn) this.progress ??= progress;
+    if (verdict === 'continue' && txn && last) this.completed.set(last.name, last.value);
     return refusal ?? verdict === 'continue';
   }
 
   /** Sends an operation, and records its outcome with all pages of steps. */
-  async #operate(part: string, hasTokens = false): Promise<Answer> {
+  async #operate(part: string, hasTxn = false): Promise<Answer> {
     const answer = await this.#repeat(part);
     const { verdict, refusal, failure, next } = answer;
-    if (hasCode(refusal, 'FENCED') && !hasTokens) {
+    // A step's own writes can be fenced too. If the run is fenced instead, the commit of that failure shows it.
+    if (hasCode(refusal, 'FENCED') && !hasTxn) {
       this.end({ action: 'snooze', delayMs: FENCED_MS });
     } else if (verdict === 'ack' || verdict === 'snooze' || verdict === 'fail') {
       this.end({ action: verdict, delayMs: Math.min(answer.delay_ms ?? 0, DELAY_MS_MAX) });

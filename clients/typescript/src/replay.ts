@@ -49,7 +49,7 @@ export interface Step {
 }
 
 export interface StepOptions<Undone> {
-  /** Runs as a step if the run later fails or is cancelled. The latest step is undone first. */
+  /** Runs as a step if the run later fails or is cancelled, and gets the step's `value`. The latest step goes first. */
   undo?: (argument: Undone) => unknown;
   /** The default is 5. */
   attempts?: number;
@@ -88,7 +88,7 @@ export interface Run {
   transaction<T>(
     name: string,
     body: (tx: Transaction) => T | Promise<T>,
-    options?: StepOptions<Transaction>,
+    options?: StepOptions<Transaction & { value: T }>,
   ): Promise<T>;
   /** Continues after this time. The run holds no place in a worker meanwhile. */
   sleep(name: string, ms: number): Promise<void>;
@@ -136,6 +136,7 @@ export class Replay implements Run {
   readonly key: string | undefined;
   readonly #claim: Claim;
   readonly #seen = new Set<string>();
+  /** The undo of each step that has begun, under the step's name. A transaction can commit after the function ends. */
   readonly #undos: Plan[] = [];
   /** The step whose call has not returned. */
   #present: string | undefined;
@@ -178,7 +179,7 @@ export class Replay implements Run {
     return this.#calling(name, () => this.#step(name, 'step', body, options));
   }
 
-  transaction<T>(name: string, body: (tx: Transaction) => T | Promise<T>, options?: StepOptions<Transaction>) {
+  transaction<T>(name: string, body: (tx: Transaction) => T | Promise<T>, options?: StepOptions<never>) {
     return this.#calling(name, () => this.#step<T>(name, 'transaction', body, options));
   }
 
@@ -227,14 +228,8 @@ export class Replay implements Run {
   #calling<T>(name: string, call: () => Promise<T>): Promise<T> {
     const calling = (async () => {
       this.#claim.check();
-      checkName(name);
-      if (this.#present !== undefined || this.#hasReturned) {
-        const place = this.#hasReturned ? "after the function's end" : `during the step ${this.#present}`;
-        throw invalid(`the step ${name} begins ${place}`, 'await one step at a time, or start children');
-      }
-      if (this.#seen.has(name)) {
-        throw invalid(`the run has two steps with the name ${name}`, 'add a number to the names in a loop');
-      }
+      this.#claim.mistake ??= this.#mistakeOf(name);
+      if (this.#claim.mistake) throw this.#claim.mistake;
       this.#seen.add(name);
       this.#present = name;
       try {
@@ -246,6 +241,21 @@ export class Replay implements Run {
     // A forgotten `await` fails the run, and must not end the process.
     calling.catch(() => {});
     return calling;
+  }
+
+  /** Checks a call before its step runs. A node would refuse only the record. */
+  #mistakeOf(name: string): Error | undefined {
+    const isPlain = typeof name === 'string' && /^[^\p{Cc}\p{Cs}]+$/u.test(name) && !name.startsWith(UNDO_PREFIX);
+    if (!isPlain || toBytes(name).length > NAME_BYTES_MAX) {
+      const advice = `use 1 to ${NAME_BYTES_MAX} bytes without control characters that do not begin with ${UNDO_PREFIX}`;
+      return invalid(`${JSON.stringify(String(name).slice(0, NAME_BYTES_MAX))} is not a valid name of a step`, advice);
+    }
+    if (this.#present !== undefined || this.#hasReturned) {
+      const place = this.#hasReturned ? "after the function's end" : `during the step ${this.#present}`;
+      return invalid(`the step ${name} begins ${place}`, 'await one step at a time, or start children');
+    }
+    if (!this.#seen.has(name)) return undefined;
+    return invalid(`the run has two steps with the name ${name}`, 'add a number to the names in a loop');
   }
 
   /** Returns the value of a completed step. Throws its error if it has failed. */
@@ -275,8 +285,8 @@ export class Replay implements Run {
     }
     const isTransaction = kind === 'transaction';
     const plan = { name, kind, body, isTransaction, attempts, backoffMs: waitMs('backoffMs', backoffMs) };
+    if (undo) this.#undos.push({ ...plan, kind: 'undo', body: undo });
     const { value, isDue } = await this.#attempt(plan);
-    if (undo) this.#undos.push({ ...plan, name: UNDO_PREFIX + name, kind: 'undo', body: undo, undoneValue: value });
     // A refusal of a later step must not drop this record, or a replay would miss the undo.
     if (isDue || undo) await this.#claim.settle();
     return fromJson(value);
@@ -286,7 +296,10 @@ export class Replay implements Run {
   async #attempt(plan: Plan): Promise<{ value?: string; isDue?: boolean }> {
     const [claim, { name, kind }, isNew] = [this.#claim, plan, plan.kind !== 'undo'];
     let value = this.#recorded(name);
-    if (value !== undefined) return { value };
+    if (value !== undefined) {
+      claim.completed.set(name, value);
+      return { value };
+    }
     claim.check(isNew);
     await claim.settle();
     claim.check(isNew);
@@ -314,6 +327,7 @@ export class Replay implements Run {
     }
     if (plan.isTransaction) return { value };
     claim.check(isNew && this.#hasReturned);
+    claim.completed.set(name, value);
     return { value, isDue: claim.record(record({ value })) };
   }
 
@@ -337,13 +351,13 @@ export class Replay implements Run {
     let value: string | undefined;
     const body = async (tx: Transaction) => {
       claim.check(isNew);
-      value = encodeValue(plan, await plan.body.call(undefined, tx as never));
+      const argument = Object.assign(tx, { value: fromJson(plan.undoneValue) });
+      value = encodeValue(plan, await plan.body.call(undefined, argument as never));
     };
     await home.transaction(body, { retryMs: Infinity, signal: claim.owned.signal }, async (branches) => {
       claim.check(isNew);
       const { request } = traced(home.channel.transport.openTelemetry, txnRequest(branches, 'write'), undefined);
-      const hasTokens = branches.then?.some(({ operation }) => 'ack' in operation || 'commit_offset' in operation);
-      const result = await claim.commit({ last: record({ value }), txn: String(request.body), hasTokens });
+      const result = await claim.commit({ last: record({ value }), txn: String(request.body) });
       if (typeof result === 'boolean') return result;
       throw hasCode(result, 'INVALID_ARGUMENT') ? new Reject(result.message, { cause: result }) : result;
     });
@@ -369,7 +383,7 @@ export class Replay implements Run {
   async #undo(thrown: unknown): Promise<void> {
     const claim = this.#claim;
     if (claim.ending) return;
-    const error = claim.refusal ?? thrown;
+    const error = claim.refusal ?? claim.mistake ?? thrown;
     claim.refusal = undefined;
     claim.forward.end(new Cancelled());
     // The unsent steps go first, since their refusal must not prevent the error's record.
@@ -378,18 +392,13 @@ export class Replay implements Run {
     if (isObstacle(error, false)) throw error;
     if (!(error instanceof Cancelled)) this.job[ATTEMPT]().report(error, this.job);
     const fields = { error: textOf(error), failed_step: error instanceof StepFailed ? error.step : undefined };
-    if (this.#undos.length > 0) await claim.commit({ fields });
-    for (const plan of this.#undos.toReversed()) await this.#attempt(plan);
+    const undos = this.#undos.filter(({ name }) => claim.completed.has(name));
+    if (undos.length > 0) await claim.commit({ fields });
+    for (const plan of undos.toReversed()) {
+      await this.#attempt({ ...plan, name: UNDO_PREFIX + plan.name, undoneValue: claim.completed.get(plan.name) });
+    }
     await claim.commit({ fields: { ...fields, end: true } });
   }
-}
-
-/** Checks a step's name before the step runs. A node would refuse only its record. */
-function checkName(name: string): void {
-  const isPlain = typeof name === 'string' && /^[^\p{Cc}\p{Cs}]+$/u.test(name) && !name.startsWith(UNDO_PREFIX);
-  if (isPlain && toBytes(name).length <= NAME_BYTES_MAX) return;
-  const nextStep = `use 1 to ${NAME_BYTES_MAX} bytes without control characters that do not begin with ${UNDO_PREFIX}`;
-  throw invalid(`${JSON.stringify(String(name).slice(0, NAME_BYTES_MAX))} is not a valid name of a step`, nextStep);
 }
 
 /** Returns the value to record. A further attempt would only repeat the effects of a step with a wrong value. */

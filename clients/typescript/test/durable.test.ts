@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { after, test } from 'node:test';
-import { type Keyspace, Reject, type Run, RunCancelled, RunFailed, txn, WaitTimeout } from 'quorate';
+import { type Keyspace, Reject, type Run, RunCancelled, RunFailed, type Transaction, txn, WaitTimeout } from 'quorate';
 import { startServer } from 'quorate/testing';
 
 const server = await startServer();
@@ -61,7 +61,11 @@ check('a failed run is undone or resumed', async (shop) => {
   const events: unknown[] = [];
   let isMended = false;
   const order = shop.function('order', async (run) => {
-    await run.transaction('reserve', (tx) => tx.increment('tea', -1), { undo: (tx) => tx.increment('tea', 1) });
+    const reserve = (tx: Transaction) => {
+      tx.increment('tea', -1);
+      return 'tea';
+    };
+    await run.transaction('reserve', reserve, { undo: (tx) => tx.increment(tx.value, 1) });
     await run.step('charge', () => 'payment 7', {
       undo: async (step) => events.push(step.value, (await shop.get('tea')).text),
     });
@@ -92,8 +96,8 @@ check('a failed run is undone or resumed', async (shop) => {
 
 check('a mistake fails only its own run', async (shop) => {
   const mistakes: Record<string, (run: Run) => unknown> = {
-    'two steps with the name': (run) => run.step('a', () => 1).then(() => run.step('a', () => 2)),
-    'begins during the step a': (run) => Promise.all([run.step('a', () => 1), run.step('b', () => 2)]),
+    'two steps with the name': (run) => run.step('a', () => 1).then(() => run.step('a', () => 2).catch(() => {})),
+    'begins during the step a': (run) => Promise.allSettled([run.step('a', () => 1), run.step('b', () => 2)]),
     'returned during the step a': (run) => void run.step('a', () => new Promise(() => {})),
     'not a valid name': (run) => run.step('a\n', () => 1),
     'value is not JSON': (run) => run.step('a', () => 1n),
@@ -114,6 +118,21 @@ check('a mistake fails only its own run', async (shop) => {
     server.client.keyspace().transaction((tx) => tx.start(faulty, 'x')),
     /another keyspace/,
   );
+});
+
+check('a transaction is undone although its function has ended during its commit', async (shop) => {
+  const order = shop.function('order', async (run) => {
+    const sent = Promise.withResolvers<void>();
+    const book = (tx: Transaction) => {
+      tx.increment('seats');
+      setImmediate(sent.resolve);
+    };
+    await Promise.race([run.transaction('book', book, { undo: (tx) => tx.increment('seats', -1) }), sent.promise]);
+    throw new Error('too slow');
+  });
+  await order.start('1');
+  await server.runUntilIdle(order);
+  assert.deepEqual([(await order.status('1')).state, (await shop.get('seats')).text], ['failed', '0']);
 });
 
 check('children count once, and a cancellation aborts a step', async (shop) => {

@@ -2,12 +2,13 @@
 
 use std::{
     future::pending,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
 use quorate::{
     Error, Keyspace,
+    jobs::Job,
     runs::{Function, NewRun, ResultError, Run, RunError, RunState},
     testing::Server,
     txn::{self, Done},
@@ -42,6 +43,7 @@ async fn runs_continue_and_repeat_no_recorded_step() {
         children_are_gathered(&server, &shop).await;
         a_mistake_fails_the_run_although_it_is_ignored(&server, &shop).await;
         a_refused_child_hides_neither_the_error_nor_an_undo(&server, &shop).await;
+        a_stale_job_fails_its_step(&server, &shop).await;
         a_cancellation_reaches_a_running_step(&shop).await;
     };
     tokio::time::timeout(PATIENCE, all).await.expect("the test ends in time");
@@ -177,13 +179,29 @@ async fn a_mistake_fails_the_run_although_it_is_ignored(server: &Server, shop: &
         drop(match mistake.as_str() {
             "twice" => run.step("first", |_| async { Ok(()) }).await,
             "within" => run.step("outer", |_| async move { inner.sleep("inner", HOUR).await }).await,
-            "exceeds" => run.step("large", |_| async { Ok("x".repeat(1 << 20)) }).await.map(drop),
+            "exceeds" => {
+                let large = run.step("large", |_| async { Ok("x".repeat(1 << 20)) }).await;
+                assert!(matches!(large, Err(RunError::StepFailed { .. })), "the step is not rejected");
+                return large.map(drop);
+            }
+            "dropped" => {
+                let has_begun = Arc::new(Notify::new());
+                let shared = Arc::clone(&has_begun);
+                let slow = run.step("slow", |_| async move {
+                    shared.notify_one();
+                    pending::<Result<(), RunError>>().await
+                });
+                tokio::select! {
+                    result = slow.into_future() => result,
+                    () = has_begun.notified() => Ok(()),
+                }
+            }
             _ => panic!("on purpose"),
         });
         Ok(())
     }
     let function = shop.function("careless");
-    for mistake in ["twice", "within", "exceeds", "panic"] {
+    for mistake in ["twice", "within", "exceeds", "dropped", "panic"] {
         start(&function, mistake, mistake).await;
     }
     start(&function, "type", 5).await;
@@ -192,7 +210,8 @@ async fn a_mistake_fails_the_run_although_it_is_ignored(server: &Server, shop: &
     let expected = [
         ("twice", "used twice"),
         ("within", "within another step"),
-        ("exceeds", "INVALID_ARGUMENT"),
+        ("exceeds", "too large"),
+        ("dropped", "returned during a step"),
         ("panic", "on purpose"),
         ("type", "another type"),
     ];
@@ -224,6 +243,30 @@ async fn a_refused_child_hides_neither_the_error_nor_an_undo(server: &Server, sh
         let steps = Vec::from_iter(trips.show(id).await.unwrap().steps.into_iter().map(|step| step.name));
         assert_eq!(steps, ["book", "undo:book"], "{id}");
     }
+}
+
+async fn a_stale_job_fails_its_step(server: &Server, shop: &Keyspace) {
+    async fn finish(run: Run, job: Job) -> Result<(), RunError> {
+        if run.id() == "first" {
+            return Ok(());
+        }
+        let step =
+            run.transaction("finish", move |tx| std::future::ready(tx.ack(&job).map_err(RunError::from)));
+        step.attempts(1).await
+    }
+    let (function, first_job) = (shop.function("finish"), Arc::new(OnceLock::<Job>::new()));
+    let stale = Arc::clone(&first_job);
+    let replay = function.handler(move |run, (): ()| finish(run, stale.get().unwrap().clone()));
+    let handler = move |job: Job| {
+        first_job.get_or_init(|| job.clone());
+        replay(job)
+    };
+    for id in ["first", "second"] {
+        start(&function, id, ()).await;
+        server.workers().with(function.worker(), handler.clone()).run_until_idle().await.unwrap();
+    }
+    let (step, error) = failure(&function, "second").await;
+    assert!(step.as_deref() == Some("finish") && error.contains("FENCED"), "{step:?}: {error}");
 }
 
 async fn a_cancellation_reaches_a_running_step(shop: &Keyspace) {

@@ -14,6 +14,8 @@ use crate::{
 
 /// A node keeps no more of an error.
 const ERROR_BYTES_MAX: usize = 2_048;
+/// The node's limit on a step's value.
+const STEP_BYTES_MAX: usize = 1024 * 1024;
 
 /// The future of a function or a step, whose value is JSON text.
 pub(super) type ValueFuture<'a> = BoxFuture<'a, Result<String, RunError>>;
@@ -118,7 +120,13 @@ pub(super) fn to_json(value: &impl Serialize) -> Result<String, Error> {
 
 /// The JSON text of a value that has been computed. Another attempt would fail in the same way.
 pub(super) fn to_record(value: &impl Serialize) -> Result<String, RunError> {
-    to_json(value).map_err(|error| RunError::Rejected(error.to_string()))
+    let text = to_json(value).map_err(|error| RunError::Rejected(error.to_string()))?;
+    if text.len() > STEP_BYTES_MAX {
+        let detail = format!("a value of {} bytes is too large to record", text.len());
+        let error = Error::invalid(detail, "store it in a key, and pass the key");
+        return Err(RunError::Rejected(error.to_string()));
+    }
+    Ok(text)
 }
 
 pub(super) fn from_json<T: DeserializeOwned>(what: &str, text: &str) -> Result<T, Error> {

@@ -63,7 +63,8 @@ pub(super) struct State {
     /// The names that this replay has used.
     pub seen: HashSet<String>,
     pub undos: Vec<Undo>,
-    /// Whether a call of the run is under way.
+    /// Whether a call of the run has not returned. A dropped call never returns, so its run fails: a replay would repeat
+    /// the step, and might then take another branch.
     pub is_busy: bool,
     /// A mistake that fails the run, even if the function ignores it.
     pub mistake: Option<RunError>,
@@ -269,7 +270,10 @@ impl Execution {
         let mut outcome = match self.outbox.send(&operation, &self.job).await {
             Ok(outcome) => outcome,
             Err(Unanswered::Refused(error)) => {
-                if error.code() == Code::Fenced {
+                // A step's own writes can be fenced too. If the run is fenced instead, the commit of that failure
+                // shows it.
+                let has_txn = operation.commit.as_ref().is_some_and(|commit| commit.txn.is_some());
+                if error.code() == Code::Fenced && !has_txn {
                     self.leave(Exit::Snooze(CLAIM_AGAIN_AFTER));
                 }
                 return Err(error);

@@ -104,8 +104,14 @@ async fn replay(execution: &Arc<Execution>, body: FunctionBody) -> Result<(), Ru
 
 async fn run_to_end(run: &Run, function: ValueFuture<'static>) -> Result<(), RunError> {
     let execution = &run.execution;
-    let error = match caught(function).await {
+    let returned = caught(function).await;
+    let is_busy = std::mem::take(&mut execution.state().is_busy);
+    let error = match returned {
         Ok(_) if execution.is_stopping() => RunError::Cancelled,
+        Ok(_) if is_busy => {
+            let next_step = "await each step, and put its timeout inside it";
+            RunError::from(Error::invalid("the function has returned during a step", next_step))
+        }
         Ok(result) => match execution.commit(end(Some(result))).await {
             Ok(_) => return Ok(()),
             Err(error) => error,

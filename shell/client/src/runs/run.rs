@@ -39,15 +39,6 @@ pub struct Child {
     pub id: String,
 }
 
-/// Marks a run as busy until it is dropped.
-struct Busy<'a>(&'a Execution);
-
-impl Drop for Busy<'_> {
-    fn drop(&mut self) {
-        self.0.state().is_busy = false;
-    }
-}
-
 impl Run {
     /// The run's ID.
     pub fn id(&self) -> &str {
@@ -174,7 +165,11 @@ impl Run {
     /// Runs the work of one named call.
     pub(super) async fn call(&self, name: &str, work: ValueFuture<'_>) -> Result<String, RunError> {
         let result = match self.begin(name) {
-            Ok(_busy) => work.await,
+            Ok(()) => {
+                let result = work.await;
+                self.execution.state().is_busy = false;
+                result
+            }
             Err(error) => Err(error),
         };
         self.yield_after_exit().await;
@@ -188,19 +183,19 @@ impl Run {
         }
     }
 
-    fn begin(&self, name: &str) -> Result<Busy<'_>, RunError> {
+    fn begin(&self, name: &str) -> Result<(), RunError> {
         self.execution.check()?;
         let mut state = self.execution.state();
         let (problem, next_step) = if state.is_busy {
             (
-                "begins within another step, or beside it",
-                "await each step, and use children for concurrent work",
+                "begins within another step, or before its end",
+                "await each step, put its timeout inside it, and use children for concurrent work",
             )
         } else if !state.seen.insert(name.to_owned()) {
             ("is used twice in one run", "give each step its own name, in a loop with a number")
         } else {
             state.is_busy = true;
-            return Ok(Busy(&self.execution));
+            return Ok(());
         };
         drop(state);
         Err(self.execution.note_mistake(Error::invalid(format!("the step {name:?} {problem}"), next_step)))

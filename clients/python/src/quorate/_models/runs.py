@@ -197,7 +197,7 @@ def as_text(value: object, role: str, bytes_max: int = VALUE_BYTES_MAX) -> str:
     """Returns a value as JSON text."""
     try:
         size = len((text := json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False)).encode())
-    except (TypeError, ValueError) as wrong:
+    except (TypeError, ValueError, RecursionError) as wrong:
         raise invalid(f"{role} is not JSON: {wrong}", "use None, numbers, str, lists and dicts") from None
     if size > bytes_max:
         raise invalid(f"{role} has {size} bytes, but the limit is {bytes_max}", "store it in a key, and pass the key")

@@ -101,6 +101,10 @@ class Execution:
         self._unsent_bytes += len(step.get("value", "").encode())
         return len(self.steps) >= UNSENT_STEPS_MAX or self._unsent_bytes >= UNSENT_BYTES_MAX
 
+    def complete(self, step: Mapping[str, Any]) -> None:
+        """Notes a step that has had its effect. A node does not send that record back."""
+        self.records[step["name"]] = {"state": "completed", "value": step.get("value")}
+
     def commit(self, last: dict[str, Any] | None = None, **fields: object) -> Operation:
         """Sends the unsent records, with a last step and further fields."""
         if steps := [*self.steps, last] if last else self.steps:
@@ -134,6 +138,8 @@ class Execution:
             operation.has_conflicted, self.progress = True, self.progress or commit.get("progress")
         elif commit is not None:
             self._applied = commit["sequence"]
+            if "txn" in commit:
+                self.complete(commit["steps"][-1])
         self.claimed = said.get("run") or self.claimed
         self.records.update((step["name"], step) for step in said.get("steps", ()))
         if said.get("stopping"):
@@ -146,7 +152,8 @@ class Execution:
 
     def on_refusal(self, operation: Operation, refusal: QuorateError) -> None:
         """Records that an operation has had no effect."""
-        if isinstance(refusal, FencedError) and not _names_other_job(operation):
+        # A step's own writes can be fenced too. If the run is fenced instead, the commit of that failure shows it.
+        if isinstance(refusal, FencedError) and "txn" not in (operation.commit or {}):
             self.end(Ending("snooze", FENCED_S))
         elif operation.commit is None:
             self.end(Ending("raise", failure=refusal))
@@ -170,12 +177,6 @@ class Execution:
     def _notify(self) -> None:
         if self.on_stop is not None:
             self.on_stop()
-
-
-def _names_other_job(operation: Operation) -> bool:
-    """Returns whether the step's own writes can be fenced. If the run is fenced instead, the next commit shows it."""
-    writes = (operation.commit or {}).get("txn", {}).get("then", ())
-    return any("ack" in write or "commit_offset" in write for write in writes)
 
 
 class Executions:

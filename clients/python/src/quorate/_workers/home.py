@@ -103,7 +103,12 @@ class AsyncHome:
     @staticmethod
     async def value(returned: object) -> object:
         """Awaits the value of a durable function or a step. A plain function, such as a lambda, is no mistake here."""
-        return Home.value(await returned if inspect.isawaitable(returned) else returned)
+        try:
+            return Home.value(await returned if inspect.isawaitable(returned) else returned)
+        except asyncio.CancelledError as cancelled:
+            if (task := asyncio.current_task()) is None or task.cancelling():
+                raise
+            raise RuntimeError("the code has awaited a cancelled task") from cancelled
 
     def _run_steps(self) -> None:
         with self._lock:

@@ -107,6 +107,9 @@ class AsyncRun:
         self.id, self.key = state.id, job.key
         self._seen: set[str] = set()
         self._undos: list[_Plan] = []
+        """The undo of each step that has begun, under the step's name. A transaction can commit after its call ends."""
+        self._mistake: InvalidArgumentError | None = None
+        """A wrong call. A replay might not repeat it, so it fails the run even if it is caught."""
         self._present: str | None = None
         """The step whose call has not returned."""
         self._has_returned = False
@@ -153,7 +156,7 @@ class AsyncRun:
         backoff_s: float = 1.0,
     ) -> Any:
         """Like `step`, for a function as in `keyspace.transaction`. Its writes commit with the step's record, so they
-        take effect exactly once.
+        take effect exactly once. The undo finds the step's value in `tx.value`.
         """
         return await self._step(name, "transaction", function, undo, attempts, backoff_s)
 
@@ -200,19 +203,31 @@ class AsyncRun:
     @contextlib.contextmanager
     def _calling(self, name: str) -> Iterator[None]:
         self._check()
-        step_name(name)
         with self._lock:
-            if self._present is not None or self._has_returned:
-                place = "after the function's end" if self._has_returned else f"during the step {self._present}"
-                raise invalid(f"the step {name} begins {place}", "run one step at a time, or start children")
-            if name in self._seen:
-                raise invalid(f"the run has two steps with the name {name}", "add a number to the names in a loop")
-            self._seen.add(name)
-            self._present = name
+            try:
+                self._begin(step_name(name))
+            except InvalidArgumentError as mistake:
+                self._mistake = self._mistake or mistake
+                raise
         try:
             yield
+        except INTERRUPTIONS:
+            abandoned = invalid(f"the function has abandoned the step {name}", "put the timeout inside the step")
+            self._mistake = self._mistake or abandoned
+            raise
         finally:
             self._present = None
+
+    def _begin(self, name: str) -> None:
+        if self._mistake is not None:
+            raise self._mistake
+        if self._present is not None or self._has_returned:
+            place = "after the function's end" if self._has_returned else f"during the step {self._present}"
+            raise invalid(f"the step {name} begins {place}", "run one step at a time, or start children")
+        if name in self._seen:
+            raise invalid(f"the run has two steps with the name {name}", "add a number to the names in a loop")
+        self._seen.add(name)
+        self._present = name
 
     def _check(self, *, is_new: bool = False) -> None:
         """Raises the reason why the function must not continue. `is_new` is for a step that is no undo."""
@@ -223,6 +238,8 @@ class AsyncRun:
             raise Exit
         if state.refusal is not None:
             raise state.refusal
+        if is_new and self._mistake is not None:
+            raise self._mistake
         if is_new and state.is_stopping:
             raise Cancelled
 
@@ -262,11 +279,9 @@ class AsyncRun:
             raise invalid(f"attempts is {attempts}, but the limit is {ATTEMPTS_MAX}", "pass a smaller number")
         plan = _Plan(name, kind, function, kind == "transaction", attempts, wait_ms("backoff_s", backoff_s))
         with self._calling(name):
-            value, is_due = await self._attempt(plan)
             if undo is not None:
-                self._undos.append(
-                    replace(plan, name=UNDO_PREFIX + name, kind="undo", function=undo, undone_value=value)
-                )
+                self._undos.append(replace(plan, kind="undo", function=undo))
+            value, is_due = await self._attempt(plan)
             # A refusal of a later step must not drop this record, or a replay would miss the undo.
             if is_due or (undo is not None and self._state.steps):
                 await self._commit()
@@ -295,7 +310,8 @@ class AsyncRun:
             raise Cancelled from failure
         self._check(is_new=is_new and self._has_returned)
         with self._lock:
-            return value, state.record(plan.record(began_at, value=value))
+            state.complete(record := plan.record(began_at, value=value))
+            return value, state.record(record)
 
     async def _call(self, plan: _Plan, step: AsyncStep) -> object:
         async with AsyncStoppable() as stoppable:
@@ -318,6 +334,7 @@ class AsyncRun:
         async def function(tx: AsyncTransaction) -> None:
             nonlocal value
             self._check(is_new=plan.kind != "undo")
+            tx.value = from_text(plan.undone_value)
             value = _value_of(plan, await AsyncHome.value(plan.function(tx)))
 
         async def commit(document: dict[str, Any]) -> bool:
@@ -396,7 +413,7 @@ class AsyncRun:
                 if self._present is not None:
                     raise invalid(f"the function has returned during the step {self._present}", "wait for each step")
                 await self._commit(end=True, result=as_text(result, "the result"))
-            except (Exception, Cancelled) as failure:  # noqa: BLE001
+            except (Exception, Cancelled, BaseExceptionGroup) as failure:  # noqa: BLE001
                 await self._undo(failure)
         except BaseException as ended:
             if state.ending is None or isinstance(ended, (*INTERRUPTIONS, GeneratorExit)):
@@ -407,8 +424,11 @@ class AsyncRun:
     async def _undo(self, failure: BaseException) -> None:
         """Records the function's error, undoes its steps, and ends the run."""
         state = self._state
+        # A task group wraps the error of its task.
+        while isinstance(failure, BaseExceptionGroup) and len(failure.exceptions) == 1:
+            failure = failure.exceptions[0]
         with self._lock:
-            failure, state.refusal, state.is_stopping = state.refusal or failure, None, True
+            failure, state.refusal, state.is_stopping = state.refusal or self._mistake or failure, None, True
         # The unsent steps go first, since their refusal must not prevent the error's record.
         with contextlib.suppress(QuorateError):
             await self._settle()
@@ -419,10 +439,12 @@ class AsyncRun:
         fields = {"error": _text(failure), **({"failed_step": failure.step} if isinstance(failure, StepFailed) else {})}
         if not isinstance(failure, Cancelled):
             self._report(failure)
-        if self._undos:
+        undos = [plan for plan in self._undos if state.records.get(plan.name, {}).get("state") == "completed"]
+        if undos:
             await self._commit(None, **fields)
-        for plan in reversed(self._undos):
-            await self._attempt(plan)
+        for plan in reversed(undos):
+            value = state.records[plan.name]["value"]
+            await self._attempt(replace(plan, name=UNDO_PREFIX + plan.name, undone_value=value))
         await self._commit(None, end=True, **fields)
 
 

@@ -8,6 +8,7 @@ import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Any
 
 from quorate import txn
 from quorate._models.bytes import Bytes, given_base64, to_bytes, to_text
@@ -57,6 +58,8 @@ class AsyncTransaction:
     def __init__(
         self, keyspace: AsyncKeys, admitted: Callable[[Footprint], contextlib.AbstractAsyncContextManager[None]]
     ) -> None:
+        self.value: Any = None
+        """In the undo of a durable function's transaction: the value of the undone step."""
         self._keyspace = keyspace
         self._admitted = admitted
         self._has_ended = False
