@@ -247,6 +247,8 @@ def test_no_use_of_asyncio_skips_an_undo(quorate_async_keyspace: AsyncKeyspace) 
             match run.id:
                 case "two steps":
                     await run.sleep("book", 1)
+                case "during the step w":
+                    await asyncio.gather(run.wait("w"), run.sleep("timeout", HOUR_S))
                 case "abandoned":
                     await asyncio.wait_for(run.step("slow", lambda step: asyncio.Event().wait()), 0.01)
                 case "cancelled task":
@@ -257,7 +259,8 @@ def test_no_use_of_asyncio_skips_an_undo(quorate_async_keyspace: AsyncKeyspace) 
                         group.create_task(run.sleep("rest", HOUR_S))
 
     async def main() -> None:
-        for cause in ("begins during", "two steps", "abandoned", "cancelled task", "was cancelled"):
+        causes = "begins during", "two steps", "during the step w", "abandoned", "cancelled task", "was cancelled"
+        for cause in causes:
             await order.start(cause)
             await order.worker(on_error=lambda failure, job: None).run_until_idle()
             with pytest.raises((RunFailed, RunCancelled)) as ended:

@@ -268,6 +268,8 @@ export class Replay implements Run {
 
   async #wait(last: NewStep): Promise<string> {
     if (this.#recorded(last.name) === undefined) {
+      // A call that races this wait must fail the run now. Once the run waits, that mistake would stay hidden.
+      await Promise.resolve();
       this.#claim.check(true);
       await this.#claim.commit({ last });
     }

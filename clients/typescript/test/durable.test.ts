@@ -98,6 +98,7 @@ check('a mistake fails only its own run', async (shop) => {
   const mistakes: Record<string, (run: Run) => unknown> = {
     'two steps with the name': (run) => run.step('a', () => 1).then(() => run.step('a', () => 2).catch(() => {})),
     'begins during the step a': (run) => Promise.allSettled([run.step('a', () => 1), run.step('b', () => 2)]),
+    'begins during the step w': (run) => Promise.race([run.wait('w'), run.sleep('timeout', HOUR_MS)]),
     'returned during the step a': (run) => void run.step('a', () => new Promise(() => {})),
     'not a valid name': (run) => run.step('a\n', () => 1),
     'value is not JSON': (run) => run.step('a', () => 1n),

@@ -30,6 +30,7 @@ from quorate._models.runs import (
     wait_ms,
 )
 from quorate._runtime.background import INTERRUPTIONS, AsyncEvent, AsyncStoppable, AsyncWakeup
+from quorate._runtime.waiting import async_pause
 from quorate._transport.trace import step_span, trace_document
 from quorate._workers.executions import LOST, Ending, Execution, Executions, Exit, Operation
 from quorate._workers.home import AsyncHome
@@ -257,6 +258,8 @@ class AsyncRun:
     async def _wait(self, name: str, kind: str, **fields: object) -> str | None:
         with self._calling(name):
             if not self._is_recorded(name):
+                # A call that races this wait must fail the run now. Once the run waits, that mistake would stay hidden.
+                await async_pause(0)
                 self._check(is_new=True)
                 await self._commit({"name": name, "kind": kind, **fields})
                 if not self._is_recorded(name):
