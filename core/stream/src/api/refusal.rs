@@ -175,7 +175,8 @@ impl From<Refusal> for Problem {
             Refusal::GroupBusy => (Conflict, "stop the group's Kafka clients first, or use another group"),
             Refusal::OtherKind { is_shared: false, .. } => (
                 Conflict,
-                "use another name for the group. If it has read by mistake, delete it: quorate stream delete-group GROUP",
+                "a group that has only been reset becomes shared with its first take. Otherwise use another name for \
+                 the group. If it has read by mistake, delete it: quorate stream delete-group GROUP",
             ),
             Refusal::OtherKind { .. } => (Conflict, "use another name for the group; a group keeps its kind"),
             Refusal::Undeclared { .. } => (
