@@ -119,9 +119,36 @@ pub(super) async fn set_paused(args: &NamedQueue, is_paused: bool, json: bool) -
         false => (group.resume(stream, key.as_deref()), "resumed"),
     };
     let result = remote.change(call).await?;
-    let subject = key.map_or_else(String::new, |key| format!("key {} of ", readable(&key)));
+    let subject = key.as_deref().map_or_else(String::new, |key| format!("key {} of ", readable(key)));
     print_result(json, &result, format!("{verb} {subject}{stream} for {}", readable(args.group.as_bytes())));
+    if json {
+        return Ok(());
+    }
+    // The change has succeeded, so a read that fails only costs its note.
+    let keys = group.keys(stream, None).limit(1);
+    let command = |verb: &str| next_command(&args.named.connection, verb, &args.group, stream);
+    if let Some(key) = &key {
+        if let Ok(page) = remote.read(keys.key(key)).await
+            && page.keys.is_empty()
+            && page.next.is_none()
+            && page.unlabelled == 0
+        {
+            note(
+                &format!("{stream} has no job with this key"),
+                Some(&format!("if the key is misspelled, {} shows the paused keys", command("limit"))),
+            );
+        }
+    } else if !is_paused && remote.read(keys.reason("pause")).await.is_ok_and(|page| !page.keys.is_empty()) {
+        note_paused_keys(stream, &command("limit"));
+    }
     Ok(())
+}
+
+fn note_paused_keys(stream: &str, listing: &str) {
+    note(
+        &format!("jobs of {stream} wait because their keys are paused"),
+        Some(&format!("{listing} shows these keys; resume each with --key")),
+    );
 }
 
 pub(super) async fn keys(args: &ListKeys, json: bool) -> Result<(), Failure> {
@@ -213,6 +240,9 @@ pub(super) fn show(args: &NamedGroup, JobQueue { stream, flow, .. }: &JobQueue) 
             note(&format!("{stream} is at its limit `{limit}`, so further workers get no jobs"), None)
         }
         None => {}
+    }
+    if flow.keys.contains_key("pause") {
+        note_paused_keys(stream, &command("limit"));
     }
     if flow.labels_full {
         note(

@@ -73,6 +73,29 @@ async fn keys_are_limited_paused_listed_and_cancelled() {
 }
 
 #[tokio::test]
+async fn a_misspelled_key_and_a_forgotten_pause_are_pointed_out() {
+    let (cluster, _) = Cluster::single(1);
+    cluster.run(0, "stream create hooks --groups senders").await;
+    cluster.run(0, "stream put hooks job --key acme").await;
+    // The queue has not read its keys yet, so it cannot tell whether the key has jobs.
+    let paused = cluster.run(0, "jobs pause senders hooks --key acme").await;
+    assert_eq!(paused, "paused key acme of hooks for senders\n");
+    cluster.run(0, "stream work hooks --group senders --timeout-ms 30000 --until-idle -- true").await;
+
+    for verb in ["pause", "resume"] {
+        let shown = cluster.run(0, &format!("jobs {verb} senders hooks --key amce")).await;
+        assert!(shown.contains("hooks has no job with this key"), "{shown}");
+    }
+    for command in ["jobs resume senders hooks", "jobs show senders"] {
+        let shown = cluster.run(0, command).await;
+        assert!(shown.contains("jobs of hooks wait because their keys are paused"), "{shown}");
+    }
+    let resumed = cluster.run(0, "jobs resume senders hooks --key acme").await;
+    assert_eq!(resumed, "resumed key acme of hooks for senders\n");
+    assert!(!cluster.run(0, "jobs show senders").await.contains("paused"));
+}
+
+#[tokio::test]
 async fn the_audit_log_has_an_operators_changes_of_single_jobs() {
     let (cluster, _) = Cluster::single(1);
     cluster.run(0, "stream create hooks --groups senders").await;
