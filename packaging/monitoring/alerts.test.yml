@@ -415,6 +415,23 @@ tests:
             exp_annotations:
               summary: 2 keys of mail in keyspace shop are blocked in group g, with the reason breaker
 
+  # Evaluating all rules for a day would take most of a minute, so the test ends while the alert is pending.
+  - name: the pause of a key is followed across an election, until it ends
+    interval: 1m
+    input_series:
+      - series: 'quorate_job_keys{instance="a", keyspace="shop", consumer_group="g", stream="mail", reason="pause"}'
+        values: 1x5 stale
+      - series: 'quorate_job_keys{instance="b", keyspace="shop", consumer_group="g", stream="mail", reason="pause"}'
+        values: _x8 1x10
+      - series: 'quorate_job_keys{instance="a", keyspace="shop", consumer_group="g", stream="brief", reason="pause"}'
+        values: 1x5 stale
+    promql_expr_test:
+      # The value is the second in which the alert began.
+      - expr: max by (stream) (ALERTS_FOR_STATE{alertname="QuorateJobKeysPaused"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{stream="mail"}', value: 0 }
+
   - name: a queue that reads no further keys is reported until it does
     interval: 1m
     input_series:

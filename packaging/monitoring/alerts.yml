@@ -279,7 +279,7 @@ groups:
             keyspace {{ $labels.keyspace }} for an hour
 
       - alert: QuorateJobKeysBlocked
-        # A key at its limit, in a pause or in a snooze does what it was told. A dead job has its own alert.
+        # A key at its limit or in a snooze does what it was told. A pause and a dead job have their own alerts.
         expr: |
           max by (keyspace, consumer_group, stream, reason)
             (max_over_time(quorate_job_keys{reason=~"breaker|open_jobs"}[5m])) > 0
@@ -289,6 +289,16 @@ groups:
           summary: >-
             {{ $value }} keys of {{ $labels.stream }} in keyspace {{ $labels.keyspace }} are blocked in group
             {{ $labels.consumer_group }}, with the reason {{ $labels.reason }}
+
+      - alert: QuorateJobKeysPaused
+        # A pause never ends by itself, and QuorateJobsWait ignores its jobs. Only keys with waiting jobs are counted.
+        expr: max by (keyspace, consumer_group, stream) (max_over_time(quorate_job_keys{reason="pause"}[5m])) > 0
+        for: 1d
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            paused keys have held back jobs of {{ $labels.stream }} in keyspace {{ $labels.keyspace }} from group
+            {{ $labels.consumer_group }} for a day
 
       - alert: QuorateJobLabelsFull
         expr: max by (keyspace, consumer_group, stream) (max_over_time(quorate_job_labels_full[2m])) == 1
