@@ -8,9 +8,10 @@ use crate::batches::{Guess, apply_each, apply_one};
 use crate::draft::{Draft, Planned, Run};
 use crate::keys::{self, Part, RunKeys};
 use crate::limits::{self, check_count, check_function, check_size, invalid};
+use crate::queue::functions;
 use crate::records::{self, StepRecord};
 use crate::store::{Listing, page};
-use crate::{Counts, Details, Filter, Results, State, Status, Step, Store};
+use crate::{Counts, Details, Filter, Function, Results, State, Status, Step, Store};
 
 /// Size of the results at which a response is full, in bytes.
 const RESULTS_BYTES: u64 = 2 * 1024 * 1024;
@@ -198,6 +199,28 @@ pub async fn list<S: Store>(
     let mut runs: Vec<Status> = found.into_iter().flatten().map(|(status, ..)| status).collect();
     runs.retain(|run| state.is_none_or(|state| run.state == state) && (key.is_none() || run.key == key));
     Ok((runs, next.as_deref().map(keys::cursor_of)))
+}
+
+/// The functions that have a queue or runs, by name. Runs outlast their queue, and none of them expires without it.
+///
+/// # Errors
+/// Those of the store.
+pub async fn all_functions<S: Store>(store: &S) -> Result<Vec<Function>, Problem> {
+    let (mut all, mut range) = (functions(store).await?, keys::of_functions(None));
+    loop {
+        let (items, next) = page(store, range.clone(), 1, Listing::Keys).await?;
+        match (items.first(), next) {
+            (Some(item), _) => {
+                let name = keys::function_in(&item.key);
+                range = keys::of_functions(Some(&name));
+                if let Err(place) = all.binary_search_by(|function| function.name.cmp(&name)) {
+                    all.insert(place, Function { name, retention_s: None });
+                }
+            }
+            (None, Some(next)) => range.start = next,
+            (None, None) => return Ok(all),
+        }
+    }
 }
 
 /// The numbers of a function's runs. They come from several reads.

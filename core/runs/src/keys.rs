@@ -117,6 +117,18 @@ pub(crate) fn by_state(function: &str, state: Option<State>) -> Vec<u8> {
     key(b's', &[function.as_bytes(), b"\0", state.map(letter_of).as_slice()])
 }
 
+/// The indexes by state of all functions, or of those after a name.
+pub(crate) fn of_functions(after: Option<&str>) -> KeyRange {
+    let all = prefix_range(&key(b's', &[]));
+    after.map_or(all.clone(), |name| KeyRange { start: key(b's', &[name.as_bytes(), b"\x01"]), ..all })
+}
+
+/// The function in a key of the index by state.
+pub(crate) fn function_in(key: &[u8]) -> String {
+    let name = key.iter().skip(RUN_KEY_PREFIX.len() + 1).take_while(|byte| **byte != 0);
+    name.map(|byte| char::from(*byte)).collect()
+}
+
 /// The beginning of the index of a function's runs with one key.
 pub(crate) fn by_key(function: &str, run_key: &str) -> Vec<u8> {
     key(b'k', &[function.as_bytes(), b"\0", hash_of(&[run_key]).as_bytes()])

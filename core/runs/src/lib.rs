@@ -38,7 +38,7 @@ mod waits;
 mod work;
 
 pub use control::{advance, cancel, resume, signal};
-pub use inspect::{counts, list, results, show};
+pub use inspect::{all_functions, counts, list, results, show};
 pub use keys::{digest_in, digest_of, ended_range, tag_of};
 pub use model::*;
 pub use queue::{QUEUE_PREFIX, declare, functions, queue_name};

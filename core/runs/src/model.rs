@@ -131,7 +131,7 @@ pub struct NewRun {
     pub traceparent: Option<String>,
 }
 
-/// A function that has a queue.
+/// A function, with the retention of its queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Function {
     pub name: String,

@@ -93,6 +93,12 @@ fn runs_outlast_the_deletion_of_their_queue() {
     world.start("order", "queued");
     world.apply(&Command::Stream(Change::Delete { stream: runs::queue_name("order"), version: None }.into()));
     world.pass(2 * HOUR_MS);
+    for other in ["mail", "order2"] {
+        assert!(done(runs::declare(&world, other)).unwrap());
+    }
+    let all = done(runs::all_functions(&world)).unwrap();
+    let listed = Vec::from_iter(all.iter().map(|it| (it.name.as_str(), it.retention_s.is_some())));
+    assert_eq!(listed, [("mail", true), ("order", false), ("order2", true)]);
     assert!(done(runs::declare(&world, "order")).unwrap());
     assert_eq!(done(runs::counts(&world, "order")).unwrap().overdue, 1);
     assert_eq!(world.wake_lost(), 3);

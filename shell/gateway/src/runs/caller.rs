@@ -107,7 +107,7 @@ impl RunCaller<'_> {
     pub fn functions(&self) -> BoxFuture<'_, CallResult<Vec<(Function, Counts)>>> {
         Box::pin(async move {
             let store = self.store(vec![Need::Visible(self.keyspace.to_owned().into())]).await?;
-            let mut functions = runs::functions(&store).await?;
+            let mut functions = runs::all_functions(&store).await?;
             functions.retain(|function| {
                 Right::Read.needs(self.keyspace, &function.name).iter().all(|need| self.node.may(need))
             });
