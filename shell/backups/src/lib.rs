@@ -18,6 +18,7 @@ mod passes;
 pub mod plan;
 mod rebuilt;
 mod restore;
+mod runs;
 mod state;
 pub mod withheld;
 

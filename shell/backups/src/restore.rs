@@ -24,6 +24,7 @@ use crate::{
     calls::{NodeCalls, WriteCount},
     offsets,
     plan::saved_contract,
+    runs,
     state::{idempotency, keys, leaderless, leases, paxos, provisional, redis, streams},
 };
 
@@ -138,7 +139,16 @@ async fn take_head(target: &Target<'_>, info: &KeyspaceInfo, section: &Section) 
         saved_contract(&target.keyspace, text)?;
     }
     target.node.admit_restore(target, is_raft).await?;
-    target.begin(info).await?;
+    match target.begin(info).await {
+        // A client that empties a keyspace cannot reach its runs. A late copy of a backup's own head deletes nothing.
+        Err(problem)
+            if problem.code == ErrorCode::Conflict && target.replace && is_raft && text.is_none() =>
+        {
+            Box::pin(runs::delete_if_alone(target, info.contract.shards)).await?;
+            Box::pin(target.begin(info)).await?;
+        }
+        begun => begun?,
+    }
     target.adopt_generation(&head).await?;
     if !is_raft {
         return Ok(());
@@ -324,7 +334,10 @@ impl<'a> Target<'a> {
         if known.value != self.mark_value(info) && self.holds_keys(info).await? {
             return Err(Problem::not_applied(
                 ErrorCode::Conflict,
-                format!("the keyspace {:?} contains keys that are not from this backup", self.keyspace),
+                format!(
+                    "the keyspace {:?} contains keys or runs that are not from this backup",
+                    self.keyspace
+                ),
                 "restore under another name with --as, or replace the keyspace with --replace",
             ));
         }

@@ -65,6 +65,28 @@ async fn a_shard_is_sent_whole_and_comes_back_into_an_empty_keyspace_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replacement_deletes_the_runs_of_a_keyspace_whose_keys_are_gone() {
+    let (_directory, node) = node().await;
+    let function = "/v1/keyspaces/default/functions/order";
+    let runs = Vec::from_iter((0..600).map(|id| serde_json::json!({"id": id.to_string()})));
+    let start = format!("{function}/start");
+    crate::nodes::accepted(&node, Method::POST, &start, serde_json::json!({"runs": runs})).await;
+    let has_run = async || get(&node, &format!("{function}/run?id=17"), &[]).await.status() == StatusCode::OK;
+    let head = Section::of(Kind::Shard, &Shard { revision: 1, ..Shard::default() }).encode();
+
+    problem(restore(&node, "backup=ab", &head).await, 412, "CONFLICT").await;
+    assert_eq!(put(&node, "a", "1".to_owned(), &[]).await.status(), StatusCode::CREATED);
+    problem(restore(&node, "backup=ab&replace=true", &head).await, 412, "CONFLICT").await;
+    assert!(has_run().await);
+
+    let deleted = send(&node, Method::DELETE, "/v1/keyspaces/default/keys/a", &[], Vec::new()).await;
+    assert!(deleted.status().is_success());
+    assert_eq!(restore(&node, "backup=ab&replace=true", &head).await.status(), StatusCode::OK);
+    assert!(!has_run().await);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_backup_or_restore_request_is_refused() {
     let (_directory, node) = node().await;
     problem(get(&node, "/v1/keyspaces/other/backup", &[]).await, 404, "KEYSPACE_NOT_FOUND").await;
