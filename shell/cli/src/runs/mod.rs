@@ -165,6 +165,10 @@ async fn signal(args: SignalRun, json: bool) -> Result<(), Failure> {
     let result = remote.change(function.signal_json(&named.id, &args.name, &value)).await?;
     let (run, name) = (title(&named), plain(&args.name));
     let text = match (result.changed, result.state) {
+        // The name may be misspelled.
+        (true, Some(RunState::Waiting)) => {
+            format!("sent signal {name} to {run}, which keeps it for later, and waits for something else")
+        }
         (true, _) => format!("sent signal {name} to {run}"),
         (false, Some(state @ (RunState::Completed | RunState::Cancelled))) => {
             format!("{run} is {} already, and needs no signal", word(state))

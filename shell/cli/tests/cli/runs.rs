@@ -53,6 +53,7 @@ async fn runs_are_started_followed_and_mended() {
 
     cluster.run(5, "runs result order 17 --wait-ms 0").await;
     cluster.run(4, "runs delete order 17").await;
+    assert!(cluster.run(0, "runs signal order 17 street 1").await.contains("waits for something else"));
     let signal = r#"runs signal order 17 address "Oslo""#;
     assert_eq!(cluster.run(0, signal).await, "sent signal address to run 17 of order\n");
     assert_eq!(cluster.json(0, signal).await["changed"], false);
