@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use types::{
     ErrorCode, GroupId, Problem, SessionToken,
     contract::{Read, Replication},
-    limits::{COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX},
+    limits::{COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX, RUN_KEY_PREFIX},
     unexpected,
 };
 
@@ -317,12 +317,26 @@ impl RedisApi {
     async fn sum_counters(&self, session: KeyspaceSession<'_>) -> Result<(usize, usize), Problem> {
         let KeyspaceSession { keyspace, token } = session;
         let node = self.node()?.under(vec![Need::all(Action::Read, keyspace, Kind::Keys).into_owned()]);
-        let (status, mut keys, mut expires) = (node.status().await?, 0, 0);
+        let with_runs = node.with_run_keys();
+        let (status, mut keys, mut expires) = (node.status().await?, 0_u64, 0);
         for (shard, replica) in (0..).zip(node.leading_replicas(&status, keyspace).await) {
             let replica = replica?;
             (keys, expires) = (keys + replica.keys, expires + replica.deadlines);
+            // The shard's counter includes the keys of durable functions.
+            let is_degraded = self.is_degraded(keyspace, None);
+            let mut rest = (!is_degraded).then(|| RUN_KEY_PREFIX.to_vec());
+            while let Some(start) = rest {
+                let query = Query::Count { range: KeyRange { start, end: None }, limit: COUNT_UNLIMITED };
+                let options = Options { session: token.clone(), shard: Some(shard), ..Options::default() };
+                let of_shard = Scope::new(keyspace, TIME_LIMIT).with(options);
+                let (QueryAnswer::Count { count, next, .. }, _) = with_runs.query(of_shard, query).await?
+                else {
+                    return Err(unexpected());
+                };
+                (keys, rest) = (keys.saturating_sub(count), next);
+            }
             // A degraded node cannot list leases, and none of them ends there.
-            let (mut after, mut has_more) = (None, !self.is_degraded(keyspace, None));
+            let (mut after, mut has_more) = (None, !is_degraded);
             while has_more {
                 let list = LeaseQuery::List { shard, after, limit: RANGE_ITEMS_MAX };
                 let (page, _) =

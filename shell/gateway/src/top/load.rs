@@ -20,7 +20,7 @@ use node::{Op, RedisOp, Request};
 use quorate_api::top::{ActiveUser, Busiest, Busy, LoadEstimate, TOP_ROWS_MAX, UsedKey, UsedKind, UsedShard};
 use types::{
     SYSTEM_KEYSPACE, Sharding,
-    limits::{GROUPS_MAX, KEY_BYTES_MAX},
+    limits::{GROUPS_MAX, KEY_BYTES_MAX, RUN_KEY_PREFIX},
 };
 
 use super::tally::{Counts, Tally};
@@ -139,8 +139,8 @@ impl Load {
             let operation = &run[random() as usize % run.len()];
             let ((kind, name), counts) =
                 (operation.target(), counts_of(operation.is_write, weight * run.len() as u64));
-            // The node rejects a longer key.
-            if name.len() <= KEY_BYTES_MAX {
+            // The node rejects a longer key. The keys of runs are hidden, and their queue's row names the function.
+            if name.len() <= KEY_BYTES_MAX && !name.starts_with(&RUN_KEY_PREFIX) {
                 slice.keys.add((UsedKey { kind, key: Some(name.into()) }, keyspace.clone()), counts);
             }
             let only =

@@ -21,6 +21,9 @@ async fn no_list_watch_or_deletion_of_all_keys_meets_a_run() {
     let mut events = Events::of(reqwest::get(node.url(&format!("{BASE}/watch"))).await.unwrap());
     assert_eq!(events.next().await.unwrap().name, "started");
     accepted(node, Method::POST, &start, json!({"runs": [{"id": "17", "key": "ann"}]})).await;
+    let top = accepted(node, Method::GET, "/v1/top", Value::Null).await;
+    let busiest = top["keys"].to_string();
+    assert!(busiest.contains("_runs.order") && !busiest.contains("base64"), "{top}");
 
     // The first key looks like a run's, and the second is just below all of them.
     let near = STANDARD.encode(&RUN_KEY_PREFIX[..16]);
@@ -52,6 +55,8 @@ async fn no_list_watch_or_deletion_of_all_keys_meets_a_run() {
     let said = door.said(&[commands.replace('|', "\r\n").as_bytes()]).await;
     let queued = "+QUEUED|".repeat(4);
     assert_eq!(said, format!("+OK|:1|*1|$1|k|+OK|+OK|+OK|{queued}*4|:1|*1|$1|k|+OK|$-1|+OK|"));
+    let said = door.said(&[b"SET k 1\r\nINFO keyspace\r\nQUIT\r\n".as_slice()]).await;
+    assert!(said.contains("db0:keys=1,"), "{said}");
 
     let shown = accepted(node, Method::GET, &format!("{BASE}/functions/order/run?id=17"), Value::Null).await;
     assert_eq!(shown["run"]["state"], "queued");
