@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Txn, TxnOp, TxnResult};
 use stream::{TxnPart, limits::APPEND_RECORDS_MAX};
-use types::{Applied, ErrorCode, Problem, unexpected};
+use types::{Applied, ErrorCode, Problem, Sharding, unexpected};
 
 use crate::draft::{Changes, Draft, Planned, Stop};
+use crate::joint::Footprint;
 use crate::keys::{Part, RunKeys};
 use crate::queue::{QUEUE_PREFIX, declare};
 use crate::snapshot::{Missing, Snapshot};
@@ -111,6 +112,11 @@ impl<R> Batch<R> {
         Batch { changes: Changes::default(), outcomes: Vec::new() }
     }
 
+    fn add(&mut self, number: usize, outcome: Result<R, Problem>, changes: Changes) {
+        self.changes.absorb(changes);
+        self.outcomes.push((number, outcome));
+    }
+
     fn has_room(&self, changes: &Changes) -> bool {
         self.changes.bytes + changes.bytes <= SHARED_BYTES_MAX
             && self.changes.steps.len() + changes.steps.len() <= APPEND_RECORDS_MAX
@@ -121,7 +127,7 @@ enum Written {
     Applied,
     /// The rows have changed since they were read, or a queue has just been created.
     Outdated,
-    /// A compare of the user's transaction did not hold.
+    /// A compare of a user's transaction did not hold.
     Rejected,
 }
 
@@ -141,7 +147,7 @@ impl<T, R> Shard<'_, T, R> {
             let mut later = Vec::new();
             let batches = loop {
                 let mut missing = Missing::default();
-                let batches = self.plan(store.wall_ms(), &snapshot, &mut missing);
+                let batches = self.plan(store.wall_ms(), store.sharding(), &snapshot, &mut missing);
                 if missing.is_empty() {
                     break batches;
                 }
@@ -179,8 +185,16 @@ impl<T, R> Shard<'_, T, R> {
     }
 
     /// The transactions of the pending operations. They are complete only if no row is missing.
-    fn plan(&self, now_ms: u64, snapshot: &Snapshot, missing: &mut Missing) -> Vec<Batch<R>> {
+    fn plan(
+        &self,
+        now_ms: u64,
+        sharding: Sharding,
+        snapshot: &Snapshot,
+        missing: &mut Missing,
+    ) -> Vec<Batch<R>> {
         let (mut batches, mut shared) = (Vec::new(), Batch::new());
+        // The steps with users' writes stay apart from the other operations, which a user's conflict must not delay.
+        let (mut joint, mut joint_keys) = (Batch::new(), BTreeSet::<Vec<u8>>::new());
         for &number in &self.pending {
             let (keys, arguments) = &self.items[number];
             let mut plan_after = |earlier: &Changes| {
@@ -200,28 +214,44 @@ impl<T, R> Shard<'_, T, R> {
                     batches.push(std::mem::replace(&mut shared, Batch::new()));
                 }
             }
-            if needs_own(&changes) {
-                batches.push(Batch { changes, outcomes: vec![(number, outcome)] });
-            } else {
-                shared.changes.absorb(changes);
-                shared.outcomes.push((number, outcome));
+            if !needs_own(&changes) {
+                shared.add(number, outcome, changes);
+                continue;
             }
+            let shard = sharding.shard_of(keys.digest.as_bytes());
+            if !self.alone.contains(&number)
+                && let Some(footprint) = Footprint::of(&changes, |key| sharding.shard_of(key) == shard)
+            {
+                changes.bytes += footprint.user_bytes;
+                if joint.has_room(&changes) && joint_keys.is_disjoint(&footprint.keys) {
+                    joint_keys.extend(footprint.keys);
+                    joint.add(number, outcome, changes);
+                    continue;
+                }
+            }
+            batches.push(Batch { changes, outcomes: vec![(number, outcome)] });
         }
-        batches.push(shared);
+        batches.extend([shared, joint]);
         batches
     }
 
     fn conclude(&mut self, written: Result<Written, Problem>, outcomes: Vec<(usize, Result<R, Problem>)>) {
-        let is_shared = outcomes.len() > 1;
+        let may_be_one = match &written {
+            Ok(written) => matches!(written, Written::Rejected),
+            Err(problem) => may_concern_one(problem),
+        };
+        if may_be_one && outcomes.len() > 1 {
+            for (number, _) in outcomes {
+                self.alone.insert(number);
+                self.pending.push(number);
+            }
+            return;
+        }
         for (number, outcome) in outcomes {
             match &written {
                 Ok(Written::Applied) => self.settled.push((number, outcome.map(Some))),
                 Ok(Written::Rejected) => self.settled.push((number, Ok(None))),
                 Ok(Written::Outdated) => self.pending.push(number),
-                Err(problem) if is_shared && may_concern_one(problem) => {
-                    self.alone.insert(number);
-                    self.pending.push(number);
-                }
                 Err(problem) => self.settled.push((number, Err(problem.clone()))),
             }
         }

@@ -50,9 +50,9 @@ pub(crate) struct Changes {
     pub steps: Vec<TxnStep>,
     /// The functions and the final states of the runs that end.
     pub ends: Vec<(String, State)>,
-    /// The transaction of a user's step.
+    /// The transactions of users' steps, as one. Several steps have no part on streams.
     pub user: Option<(Txn, TxnPart)>,
-    /// An upper bound for the size, without the user's part.
+    /// An upper bound for the size. It has the user's part only if several steps may share the transaction.
     pub bytes: usize,
 }
 
@@ -86,8 +86,17 @@ impl Changes {
         self.pins.extend(later.pins);
         self.steps.extend(later.steps);
         self.ends.extend(later.ends);
-        self.user = self.user.take().or(later.user);
+        if let Some((own, streams)) = later.user {
+            let (txn, _) = self.user.get_or_insert((Txn::default(), streams));
+            txn.compares.extend(own.compares);
+            txn.then.extend(own.then);
+        }
         self.bytes += later.bytes;
+    }
+
+    /// The single keys that are changed or compared, without the user's part.
+    pub fn named_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.keys.keys().chain(self.pins.keys()).chain(self.bounds.keys())
     }
 
     /// The transaction without the user's part, and its steps on streams.

@@ -23,6 +23,7 @@ mod control;
 mod draft;
 mod ends;
 mod inspect;
+mod joint;
 mod keys;
 pub mod limits;
 mod model;

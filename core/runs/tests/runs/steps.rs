@@ -129,6 +129,43 @@ fn the_runs_of_a_request_share_an_entry_and_fail_alone() {
 }
 
 #[test]
+fn the_writes_of_several_steps_share_an_entry_and_fail_alone() {
+    let world = World::new();
+    done(runs::start(&world, "order", (0..4).map(|number| new_run(&number.to_string())).collect())).unwrap();
+    let jobs = world.take("order");
+    done(runs::work(&world, "order", jobs.iter().map(Job::claim).collect())).unwrap();
+    let send = |commits: Vec<Commit>| {
+        let before = world.entries.get();
+        let operations = jobs.iter().zip(commits).map(|(job, commit)| job.commit(commit)).collect();
+        let replies = done(runs::work(&world, "order", operations)).unwrap();
+        let verdicts = Vec::from_iter(replies.into_iter().map(|reply| reply.unwrap().verdict));
+        for (job, verdict) in jobs.iter().zip(&verdicts) {
+            job.applied.set(job.applied.get() + u32::from(*verdict == Verdict::Continue));
+        }
+        (verdicts, world.entries.get() - before)
+    };
+    let add =
+        |name: &str, keys: [&str; 4]| Vec::from(keys.map(|key| adding(StepKind::Transaction, name, key, 1)));
+    let counters = || ["a", "b", "c", "d"].map(|key| world.value(key).unwrap()).join(" ");
+    assert_eq!(send(add("apart", ["a", "b", "c", "d"])), (vec![Verdict::Continue; 4], 1));
+    assert_eq!(send(add("twice", ["a", "b", "c", "a"])), (vec![Verdict::Continue; 4], 2));
+    assert_eq!(counters(), "3 2 2 1");
+
+    // The second and the third step have read old versions.
+    let mut commits = add("compared", ["a", "b", "c", "d"]);
+    for (number, key, version) in [(1, "a", 0), (2, "c", 1), (3, "d", 1)] {
+        let compare = Compare {
+            keys: Keys::One(key.into()),
+            target: Target::Version(version),
+            relation: Relation::Equal,
+        };
+        commits[number].txn.as_mut().unwrap().0.compares.push(compare);
+    }
+    assert_eq!(send(commits).0, [Verdict::Continue, Verdict::Conflict, Verdict::Conflict, Verdict::Continue]);
+    assert_eq!(counters(), "4 2 2 2");
+}
+
+#[test]
 fn a_step_is_retried_after_its_backoff_and_a_resumption_repeats_it() {
     let (world, job) = begun();
     let failure = || attempt_failed(StepKind::Step, "charge", 2);
