@@ -73,10 +73,15 @@ impl Snapshot {
             self.jobs.insert((queue, offset), is_held);
         }
         for queue in missing.queues {
-            let refusal = match has_queue(store, &queue).await {
-                Err(problem) if problem.code != ErrorCode::Conflict => return Err(problem),
-                found => found.err(),
-            };
+            let mut refusal = None;
+            if !store.knows_queue(&queue) {
+                match has_queue(store, &queue).await {
+                    Ok(true) => store.note_queue(&queue),
+                    Ok(false) => {}
+                    Err(problem) if problem.code == ErrorCode::Conflict => refusal = Some(problem),
+                    Err(problem) => return Err(problem),
+                }
+            }
             self.queues.insert(queue, refusal);
         }
         Ok(())

@@ -23,6 +23,14 @@ pub trait Store {
     /// Hears of each end of a run that a write is known to have applied, for metrics.
     fn note_end(&self, _function: &str, _state: State) {}
 
+    /// Whether this queue was found a moment ago. A start then skips the read of its contract.
+    fn knows_queue(&self, _queue: &str) -> bool {
+        false
+    }
+
+    /// Hears that a start has found this queue.
+    fn note_queue(&self, _queue: &str) {}
+
     /// Answers a query with a strong read. A count may span shards.
     fn read(&self, query: Query) -> impl Future<Output = Result<QueryAnswer, Problem>>;
 

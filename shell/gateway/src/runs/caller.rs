@@ -3,28 +3,22 @@
 //! No grant names the keys of runs. A function's rights are permissions on the stream and the group of its queue, and
 //! they replace the permissions of the requests. A user's own transaction is therefore checked before it joins one.
 
-use std::time::Duration;
-
 use access::{Action, Kind, Need};
 use futures_util::future::{BoxFuture, try_join_all};
 use keyspace::{Command, Txn};
 use node::{Op, Options, Request};
-use runs::{Counts, Function};
+use runs::{Counts, Function, Store};
 use stream::TxnPart;
 use tokio::time::Instant;
 use types::{Applied, ErrorCode, Feature, Problem, contract::Replication, versions::require};
 
-use super::{Runs, function::FunctionHandle, lock, store::NodeStore};
+use super::{Runs, function::FunctionHandle, store::NodeStore};
 use crate::{
     handle::NodeHandle,
     run_keys::confine_txn,
     typed_calls::{CallResult, Scope},
 };
 
-/// Time for which a node trusts that a queue exists. Only the first start in that time reads the queue's contract.
-const QUEUE_KNOWN_FOR: Duration = Duration::from_secs(1);
-/// Most queues that a node remembers.
-const KNOWN_QUEUES_MAX: usize = 4_096;
 /// Most functions whose runs are counted at once.
 const COUNTS_AT_ONCE: usize = 16;
 
@@ -145,20 +139,12 @@ impl RunCaller<'_> {
     pub fn prepare_start<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Problem>> {
         Box::pin(async move {
             let store = self.store(Right::Start.needs(self.keyspace, name)).await?;
-            let (function, now) = ((self.node.first_group(self.keyspace), name.to_owned()), Instant::now());
-            if lock(&self.runs.known_queues)
-                .get(&function)
-                .is_some_and(|found| now < *found + QUEUE_KNOWN_FOR)
-            {
-                return Ok(());
+            let queue = runs::queue_name(name);
+            if !store.knows_queue(&queue) {
+                let declared = runs::declare(&store, name).await;
+                declared.map_err(|problem| Problem { applied: Applied::NotApplied, ..problem })?;
+                store.note_queue(&queue);
             }
-            let declared = runs::declare(&store, name).await;
-            declared.map_err(|problem| Problem { applied: Applied::NotApplied, ..problem })?;
-            let mut known = lock(&self.runs.known_queues);
-            if known.len() >= KNOWN_QUEUES_MAX {
-                known.clear();
-            }
-            known.insert(function, now);
             Ok(())
         })
     }
@@ -194,12 +180,6 @@ impl RunCaller<'_> {
             ));
         }
         let options = Options { read: None, fence: None, ..self.options.clone() };
-        Ok(NodeStore::new(
-            &node,
-            &self.runs.metrics,
-            (self.keyspace, contract.sharding()),
-            options,
-            self.deadline,
-        ))
+        Ok(NodeStore::new(&node, self.runs, (self.keyspace, contract.sharding()), options, self.deadline))
     }
 }

@@ -11,7 +11,7 @@ mod sweeper;
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use prometheus_client::registry::Registry;
@@ -28,12 +28,14 @@ use metrics::RunMetrics;
 /// A keyspace, and a function in it.
 type FunctionName = (String, String);
 
+/// The time at which this node last found each queue. The first group identifies the keyspace, whose name can be used
+/// again.
+type KnownQueues = Mutex<HashMap<(Option<GroupId>, String), Instant>>;
+
 /// The state that all requests about runs share.
 #[derive(Debug)]
 pub struct Runs {
-    /// The time at which this node last found each function's queue. The first group identifies the keyspace, whose name
-    /// can be used again.
-    known_queues: Mutex<HashMap<(Option<GroupId>, String), Instant>>,
+    known_queues: Arc<KnownQueues>,
     endings: Endings,
     metrics: RunMetrics,
 }
@@ -41,7 +43,7 @@ pub struct Runs {
 impl Runs {
     pub(crate) fn register(registry: &mut Registry) -> Runs {
         Runs {
-            known_queues: Mutex::default(),
+            known_queues: Arc::default(),
             endings: Endings::default(),
             metrics: RunMetrics::register(registry),
         }

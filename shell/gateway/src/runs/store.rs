@@ -1,6 +1,9 @@
 //! A sequence of requests about the runs of one keyspace, in one session. Several requests may be in flight.
 
-use std::sync::Mutex;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use keyspace::{Command, KeyRange, Outcome, Query, QueryAnswer, TxnOutcome};
@@ -9,14 +12,20 @@ use runs::{State, Store};
 use tokio::time::Instant;
 use types::{Applied, Problem, Receipt, SessionToken, Sharding, contract::Read, unexpected};
 
-use super::{lock, metrics::RunMetrics};
+use super::{KnownQueues, Runs, lock, metrics::RunMetrics};
 use crate::{gate::bytes_of, handle::NodeHandle, streams::follow_session};
+
+/// Time for which a node trusts that a queue exists. Only the first start in that time reads the queue's contract.
+const QUEUE_KNOWN_FOR: Duration = Duration::from_secs(1);
+/// Most queues that a node remembers.
+const KNOWN_QUEUES_MAX: usize = 4_096;
 
 /// The keys and queues of a keyspace's runs, through this node.
 #[derive(Debug)]
 pub(super) struct NodeStore {
     node: NodeHandle,
     metrics: RunMetrics,
+    known_queues: Arc<KnownQueues>,
     keyspace: String,
     sharding: Sharding,
     options: Options,
@@ -36,7 +45,7 @@ impl NodeStore {
     /// Creates the sequence. Its handle hides no keys. It reads strongly unless the options name a level.
     pub(super) fn new(
         node: &NodeHandle,
-        metrics: &RunMetrics,
+        shared: &Runs,
         (keyspace, sharding): (&str, Sharding),
         mut options: Options,
         deadline: Instant,
@@ -44,7 +53,8 @@ impl NodeStore {
         let session = std::mem::take(&mut options.session);
         NodeStore {
             node: node.with_run_keys(),
-            metrics: metrics.clone(),
+            metrics: shared.metrics.clone(),
+            known_queues: shared.known_queues.clone(),
             keyspace: keyspace.to_owned(),
             sharding,
             options: Options { read: options.read.or(Some(Read::Strong)), may_cross: true, ..options },
@@ -148,6 +158,20 @@ impl Store for NodeStore {
 
     fn note_end(&self, function: &str, state: State) {
         self.metrics.count_end(&self.keyspace, function, state);
+    }
+
+    fn knows_queue(&self, queue: &str) -> bool {
+        let name = (self.node.first_group(&self.keyspace), queue.to_owned());
+        lock(&self.known_queues).get(&name).is_some_and(|found| found.elapsed() < QUEUE_KNOWN_FOR)
+    }
+
+    fn note_queue(&self, queue: &str) {
+        let name = (self.node.first_group(&self.keyspace), queue.to_owned());
+        let mut known = lock(&self.known_queues);
+        if known.len() >= KNOWN_QUEUES_MAX {
+            known.clear();
+        }
+        known.insert(name, Instant::now());
     }
 
     async fn read(&self, query: Query) -> Result<QueryAnswer, Problem> {

@@ -128,7 +128,7 @@ impl Round<'_> {
 
     fn store(&self, keyspace: (&str, Sharding), read: Read) -> NodeStore {
         let options = Options { read: Some(read), ack: Some(Ack::Quorum), ..Options::default() };
-        NodeStore::new(self.node, &self.runs.metrics, keyspace, options, Instant::now() + TIME_LIMIT)
+        NodeStore::new(self.node, self.runs, keyspace, options, Instant::now() + TIME_LIMIT)
     }
 
     /// Reports a failure, unless a client's change or an election has caused it. The next round tries again.
