@@ -223,6 +223,26 @@ fn the_cancellation_of_a_running_job_frees_its_slot() {
 }
 
 #[test]
+fn a_long_backlog_of_a_key_keeps_its_order_while_its_middle_changes() {
+    let replica = queue(&[KeyConcurrency(Some(100))]);
+    set(&replica, Some('b'), &[Paused(true)]);
+    add(&replica, &"ab".repeat(100));
+    let (first, mut left) = (take(&replica, 100), Vec::from_iter((0..200_u64).step_by(2)));
+    assert_eq!(offsets(&first), left);
+    let delay_ms = |offset: u64| 1_000 + offset * 37 % 200;
+    for job in first.chunks(1) {
+        report(&replica, job, JobAction::Snooze { delay_ms: delay_ms(job[0].record.offset) });
+    }
+    for offset in left.extract_if(.., |offset| (50..120).contains(&(delay_ms(*offset) - 1_000))) {
+        change(&replica, JobChange::Cancel { at: at(), stream_id: first[0].stream_id, offset }).unwrap();
+    }
+    replica.check_invariants();
+    replica.pass(2_000);
+    left.sort_by_key(|offset| delay_ms(*offset));
+    assert_eq!(Vec::from_iter(left.iter().flat_map(|_| offsets(&take(&replica, 1)))), left);
+}
+
+#[test]
 fn a_restore_keeps_the_slots_and_the_pauses_of_keys() {
     let original = queue(&[KeyConcurrency(Some(1))]);
     set(&original, Some('c'), &[Paused(true)]);

@@ -201,7 +201,7 @@ impl Queue {
         for _ in 0..CANCELLED_PER_STEP {
             let row = self.open(entry, key)?;
             row.fill_lanes(entry, id)?;
-            let [untried, tried, dead] = row.lanes.map(|lane| lane.first);
+            let [untried, tried, dead] = row.firsts();
             let first = tried.or(dead).map(|turn| (turn, u64::MAX)).or(untried.map(|turn| (turn, before)));
             let Some((turn, end)) = first else { return Ok((count, false)) };
             let span = self.span_of(entry, &turn)?;

@@ -38,7 +38,7 @@ impl KeyRow {
     /// `is_limited` says whether the queue has too many open jobs. A key then gets a new job only while it has no open
     /// job, so a key that is down does not stop the others.
     pub(super) fn judge(&self, limits: &KeyLimits, now_ms: u64, is_limited: bool) -> Verdict {
-        let [untried, tried, _] = self.lanes.map(|lane| lane.first);
+        let [untried, tried, _] = self.firsts();
         let (counts, slots) = (self.counts, self.free_slots(limits));
         if untried.is_none() && tried.is_none() {
             return Verdict::Waits(WaitReason::NoJob, self.needed_until_ms(limits, now_ms));

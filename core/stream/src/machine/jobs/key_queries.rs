@@ -41,7 +41,7 @@ impl Queue {
     }
 
     fn describe(&self, rows: &Rows<'_>, row: KeyRow, now_ms: u64) -> Read<KeyState> {
-        let firsts = row.lanes.iter().filter_map(|lane| lane.first);
+        let firsts = row.firsts().into_iter().flatten();
         let oldest = firsts.min_by_key(|turn| turn.end).map(|turn| self.span_of(rows, &turn)).transpose()?;
         Ok(KeyState {
             partition: self.place.1,

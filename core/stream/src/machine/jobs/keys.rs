@@ -1,4 +1,4 @@
-//! The rows of a queue's keys. A key has a row with its counts and its [lanes](Lane), and at most one [`Stand`].
+//! The rows of a queue's keys. A key has a row with its counts and its [lanes](super::lanes), and at most one [`Stand`].
 //!
 //! A change [opens](Queue::open) the key's row in memory, and [`Queue::settle`] stores it with the stand that its limits
 //! give it. The counts follow [`Queue::add`] and [`Queue::cut`], so no separate step frees a slot.
@@ -11,92 +11,30 @@
 use std::collections::{BTreeMap, btree_map};
 
 use super::key_limits::Verdict;
-use super::schema::{
-    KeyRow, Keys, Label, Lane, Line, Queue, Rank, Span, Stand, Turn, key, key_row, lane_row,
-};
+use super::schema::{KeyRow, Keys, Label, Line, LinePage, Queue, Span, Stand, Turn, key, key_row};
 use crate::machine::base::{Entry, Read, Rows, last_number, number_in};
 use crate::{ByReason, ByState, JobKey, JobState, WaitReason};
 
 /// Most keys that one step wakes or reviews, and most blocked keys that one take removes from the lines.
 pub const KEYS_PER_STEP: usize = 256;
 
-const UNTRIED: usize = 0;
-
-impl Span {
-    /// Whether the jobs wait, and no worker has got them. A token could still acknowledge them otherwise.
-    pub(super) fn is_untried(&self) -> bool {
-        self.state == JobState::Waiting && self.token == 0
-    }
-
-    /// The span's lane with its entry there; `None` while it runs.
-    fn lane(&self) -> Option<(usize, Turn)> {
-        let lane = match self.state {
-            JobState::Running => return None,
-            _ if self.is_untried() => UNTRIED,
-            JobState::Waiting | JobState::Retrying => 1,
-            JobState::Dying | JobState::Dead => 2,
-        };
-        Some((lane, Turn { due_ms: self.due_ms, end: self.offsets.end, take_id: None }))
-    }
-}
-
-/// Untried jobs go by offset, which order by key relies on. The others go by time.
-fn rank(lane: usize, turn: &Turn) -> Rank {
-    (if lane == UNTRIED { 0 } else { turn.due_ms }, turn.end)
-}
-
-impl KeyRow {
-    /// The time and the end of the key's earliest waiting or retrying span.
-    pub(super) fn ready_since(&self) -> Option<(u64, u64)> {
-        self.lanes[..2].iter().filter_map(|lane| lane.first).map(|turn| (turn.due_ms, turn.end)).min()
-    }
-
-    /// Whether the turn of a verdict is that of an untried span.
-    pub(super) fn is_untried(&self, turn: Turn) -> bool {
-        self.lanes[UNTRIED].first == Some(turn)
-    }
-
-    fn join_lane(&mut self, entry: &mut Entry<'_>, queue: u64, (number, turn): (usize, Turn)) {
-        let lane = &mut self.lanes[number];
-        let is_first = match lane.first {
-            Some(first) => rank(number, &turn) < rank(number, &first),
-            None => lane.rows == 0 || rank(number, &turn) < lane.from,
-        };
-        let later = if is_first { lane.first.replace(turn) } else { Some(turn) };
-        if let Some(later) = later {
-            let place = rank(number, &later);
-            lane.from = if lane.rows == 0 { place } else { lane.from.min(place) };
-            lane.rows += 1;
-            entry.rows.put(lane_row(queue, &self.key, number, place), &later);
-        }
-    }
-
-    fn leave_lane(&mut self, entry: &mut Entry<'_>, queue: u64, (number, turn): (usize, Turn)) {
-        let lane = &mut self.lanes[number];
-        if lane.first.take_if(|first| *first == turn).is_none() {
-            lane.rows -= 1;
-            entry.rows.delete(lane_row(queue, &self.key, number, rank(number, &turn)));
-        }
-    }
-
-    /// Gives each lane that has lost its first span the next one.
-    pub(super) fn fill_lanes(&mut self, entry: &mut Entry<'_>, queue: u64) -> Read {
-        for (number, lane) in self.lanes.iter_mut().enumerate() {
-            if lane.first.is_none() && lane.rows > 0 {
-                let row = |place| lane_row(queue, &self.key, number, place);
-                let first = entry.first(row(lane.from).until(row((u64::MAX, u64::MAX))))?;
-                let place = rank(number, &first.expect("a lane counts its rows"));
-                entry.rows.delete(row(place));
-                *lane = Lane { first, rows: lane.rows - 1, from: (place.0, place.1 + 1) };
-            }
-        }
-        Ok(())
-    }
-}
+/// Tickets of one page of a line. The keys of a take stand side by side, and so share a few rows of at most 5 KiB.
+const PAGE_TICKETS: u64 = 16;
 
 impl Keys {
     pub(super) fn ready_keys(&self) -> u64 {
         self.reasons[WaitReason::Worker as usize]
+    }
+
+    /// The page of a line for a ticket. [`Queue::store_lines`] stores it.
+    fn page(&mut self, rows: &Rows<'_>, queue: u64, running: u64, ticket: u64) -> Read<&mut LinePage> {
+        let number = ticket / PAGE_TICKETS;
+        Ok(match self.pages.entry((running, number)) {
+            btree_map::Entry::Occupied(known) => known.into_mut(),
+            btree_map::Entry::Vacant(unknown) => {
+                unknown.insert(rows.get(&key::ready(queue, running, number))?.unwrap_or_default())
+            }
+        })
     }
 
     /// Moves a key to the end of a line, among the delayed keys, or aside.
@@ -106,12 +44,13 @@ impl Keys {
         queue: u64,
         row: &mut KeyRow,
         (stand, ticket): (Stand, u64),
-    ) {
+    ) -> Read {
         match row.stand {
             Stand::Aside => {}
             Stand::Delayed(due_ms) => entry.rows.delete(key::delayed(queue, due_ms, row.ticket)),
             Stand::Ready(running) => {
-                entry.rows.delete(key::ready(queue, running, row.ticket));
+                let page = self.page(entry, queue, running, row.ticket)?;
+                page.retain(|(ticket, key)| *ticket != row.ticket || *key != row.key);
                 let line = self.lines.get_mut(&running).expect("a ready key has a line");
                 line.keys -= 1;
                 if line.keys == 0 {
@@ -130,9 +69,12 @@ impl Keys {
             Stand::Ready(running) => {
                 let line = self.lines.entry(running).or_insert(Line { keys: 0, first_ticket: ticket });
                 *line = Line { keys: line.keys + 1, first_ticket: line.first_ticket.min(ticket) };
-                entry.rows.put(key::ready(queue, running, ticket), &row.key);
+                let page = self.page(entry, queue, running, ticket)?;
+                let position = page.partition_point(|(earlier, _)| *earlier < ticket);
+                page.insert(position, (ticket, row.key.clone()));
             }
         }
+        Ok(())
     }
 }
 
@@ -174,10 +116,7 @@ impl Queue {
         }
         let row = self.open(entry, key)?;
         row.counts[span.state] += span.count();
-        if let Some(place) = span.lane() {
-            row.join_lane(entry, id, place);
-        }
-        Ok(())
+        row.join_lane(entry, id, span)
     }
 
     /// Undoes [`Queue::add_to_key`].
@@ -188,10 +127,7 @@ impl Queue {
         let row = self.open(entry, key)?;
         assert!(span.count() <= row.counts[span.state], "a key counts its jobs");
         row.counts[span.state] -= span.count();
-        if let Some(place) = span.lane() {
-            row.leave_lane(entry, id, place);
-        }
-        Ok(())
+        row.leave_lane(entry, id, span)
     }
 
     /// Stores the open keys. They draw their tickets in the order in which they were opened, so keys with one job each
@@ -201,6 +137,19 @@ impl Queue {
         let mut open = Vec::from_iter(std::mem::take(&mut keys.open).into_values());
         open.sort_unstable_by_key(|(number, _)| *number);
         open.into_iter().try_for_each(|(_, row)| self.store_key(entry, row))
+    }
+
+    /// Stores the open pages of the lines, once for all keys that have moved.
+    pub(super) fn store_lines(&mut self, entry: &mut Entry<'_>) {
+        let Some(keys) = &mut self.tail.keys else { return };
+        for ((running, number), page) in std::mem::take(&mut keys.pages) {
+            let row = key::ready(self.id, running, number);
+            if page.is_empty() {
+                entry.rows.delete(row);
+            } else {
+                entry.rows.put(row, &page);
+            }
+        }
     }
 
     fn store_key(&mut self, entry: &mut Entry<'_>, mut row: KeyRow) -> Read {
@@ -221,7 +170,7 @@ impl Queue {
                 Verdict::Starts(turn, _) if has_bug!(TiesFavourLowOffsets) => turn.end,
                 _ => keys.ticket,
             };
-            keys.restand(entry, id, &mut row, (stand, ticket));
+            keys.restand(entry, id, &mut row, (stand, ticket))?;
         }
         if let Some(earlier) = row.reason.replace(reason) {
             keys.reasons[earlier as usize] -= 1;
@@ -242,14 +191,33 @@ impl Queue {
 
     /// The ready key with the fewest running jobs, and among these the key that has stood there longest.
     pub(super) fn first_ready(&self, rows: &Rows<'_>) -> Read<Option<JobKey>> {
-        let Some((running, line)) = self.keys().and_then(|keys| keys.lines.first_key_value()) else {
-            return Ok(None);
-        };
-        rows.first(key::ready(self.id, *running, line.first_ticket).onwards(3))
+        let Some(keys) = self.keys() else { return Ok(None) };
+        let Some((&running, line)) = keys.lines.first_key_value() else { return Ok(None) };
+        let start = line.first_ticket / PAGE_TICKETS;
+        let open =
+            keys.pages.range((running, start)..=(running, u64::MAX)).find(|(_, page)| !page.is_empty());
+        let end = open.map_or(u64::MAX, |((_, number), _)| *number);
+        let mut first = None;
+        if start < end {
+            let earlier = key::ready(self.id, running, start).until(key::ready(self.id, running, end));
+            rows.scan(earlier, |row, page| {
+                // An open page is newer than its row.
+                if !keys.pages.contains_key(&(running, last_number(row))) {
+                    first = page.into_iter().next();
+                }
+                first.is_none()
+            })?;
+        }
+        Ok(first.or_else(|| open.map(|(_, page)| page[0].clone())).map(|(_, key)| key))
     }
 
     /// Opens the [first ready key](Queue::first_ready), and raises the bound of its line.
     fn open_first_ready(&mut self, rows: &Rows<'_>) -> Read<Option<JobKey>> {
+        let (id, keys) = (self.id, self.keys_mut());
+        // The page at the bound usually has the key, which saves the search.
+        if let Some((&running, &line)) = keys.lines.first_key_value() {
+            keys.page(rows, id, running, line.first_ticket)?;
+        }
         let Some(key) = self.first_ready(rows)? else { return Ok(None) };
         let ticket = self.open(rows, &key)?.ticket;
         if let Some(line) = self.keys_mut().lines.values_mut().next() {
@@ -344,14 +312,7 @@ impl Queue {
             let (counts, lanes) = expected.remove(&row.key).unwrap_or_default();
             assert_eq!(row.counts, counts, "the counts of {row:?}");
             assert!(counts.sum() > 0 || matches!(row.stand, Stand::Delayed(_)), "nothing removes {row:?}");
-            for (number, (lane, mut turns)) in row.lanes.iter().zip(lanes).enumerate() {
-                turns.sort_unstable_by_key(|turn| rank(number, turn));
-                let at = |place| lane_row(self.id, &row.key, number, place);
-                let later = rows.all(at((0, 0)).until(at((u64::MAX, u64::MAX))))?;
-                assert!(later.first().is_none_or(|it| lane.from <= rank(number, it)), "the bound in {row:?}");
-                assert_eq!((lane.first, lane.rows), (turns.first().copied(), later.len() as u64), "{row:?}");
-                assert_eq!(later, turns.get(1..).unwrap_or_default(), "lane {number} of {row:?}");
-            }
+            row.check_lanes(rows, self.id, lanes)?;
             let verdict = row.judge(&self.limits_of(rows, &row.key)?, now_ms, false);
             let is_found = row.stand != Stand::Aside || keys.review_from.is_some();
             assert!(is_found || matches!(verdict, Verdict::Waits(_, None)), "nothing wakes {row:?}");
@@ -372,9 +333,8 @@ impl Queue {
         let in_lines: u64 = keys.lines.values().map(|line| line.keys).sum();
         assert_eq!(in_lines, keys.ready_keys(), "the lines of {self:?}");
 
-        // The rows of the delayed keys follow those of the ready keys.
-        let mut stored = Vec::new();
-        rows.scan(key::ready(self.id, 0, 0).onwards(1), |row, key| {
+        let mut stored = rows.all(key::ready(self.id, 0, 0).onwards(2))?.concat();
+        rows.scan(key::delayed(self.id, 0, 0).onwards(2), |row, key| {
             stored.push((last_number(row), key));
             true
         })?;

@@ -19,7 +19,7 @@
 //! | `arrivals` | the turns of new jobs |
 //! | `takes`, `reports` | the beginning and the end of attempts |
 //! | `dead` | the end of the last attempt, dead letters, and the return |
-//! | `labels`, `keys` | the way in which a queue learns the keys of its jobs; the rows of these keys |
+//! | `labels`, `keys`, `lanes` | the way in which a queue learns the keys of its jobs; the rows of these keys |
 //! | `flow`, `key_limits`, `bucket` | the settings of flow control; the rules by which a key starts jobs; rates |
 //! | `stale` | the spans that a trim or a reset has passed |
 //! | `retention` | the records that the queues still need |
@@ -36,6 +36,7 @@ mod key_limits;
 mod key_queries;
 mod keys;
 mod labels;
+mod lanes;
 mod queries;
 mod reports;
 mod retention;

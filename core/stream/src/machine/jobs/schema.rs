@@ -24,8 +24,8 @@ keys! {
     turn(queue: u64, state: JobState, due_ms: u64, end: u64) -> Turn = JobTurn[queue, state as u64, due_ms, end];
     /// The new jobs that end at an offset. No state has the highest number.
     arrival(queue: u64, end: u64) -> Turn = JobTurn[queue, u64::MAX, end];
-    /// A ready key, in the line of the keys with as many running jobs.
-    ready(queue: u64, running: u64, ticket: u64) -> JobKey = JobKeys[queue, READY, running, ticket];
+    /// Some ready keys, in the line of the keys with as many running jobs. A page has a fixed range of tickets.
+    ready(queue: u64, running: u64, page: u64) -> LinePage = JobKeys[queue, READY, running, page];
     /// A key that waits until a time.
     delayed(queue: u64, due_ms: u64, ticket: u64) -> JobKey = JobKeys[queue, DELAYED, due_ms, ticket];
 }
@@ -39,8 +39,8 @@ pub fn key_row(queue: u64, key: &JobKey) -> Key<KeyRow> {
     Key::new(StreamRow::JobKeys, &[queue, KEY], &name_of(key))
 }
 
-/// A span in a [`Lane`]. The length keeps the lanes of a key apart from those of a longer key.
-pub fn lane_row(queue: u64, key: &JobKey, lane: usize, (major, minor): Rank) -> Key<Turn> {
+/// A page of a [`Lane`]. The length keeps the lanes of a key apart from those of a longer key.
+pub fn lane_row(queue: u64, key: &JobKey, lane: usize, (major, minor): Rank) -> Key<Vec<Turn>> {
     let name = name_of(key);
     let place = [lane as u64, major, minor].map(u64::to_be_bytes);
     Key::new(
@@ -189,7 +189,13 @@ pub struct Keys {
     /// The rows that the entry is changing, each with the number of rows that were opened before it.
     #[serde(skip)]
     pub open: BTreeMap<JobKey, (usize, KeyRow)>,
+    /// The pages of the lines that the entry is changing, by the numbers of the running jobs and of the page.
+    #[serde(skip)]
+    pub pages: BTreeMap<(u64, u64), LinePage>,
 }
+
+/// Ready keys with their tickets, in the order of these. A stored page is not empty.
+pub type LinePage = Vec<(u64, JobKey)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
@@ -218,14 +224,14 @@ pub struct KeyRow {
 /// The place of a span in its lane.
 pub type Rank = (u64, u64);
 
-/// Spans of one key, in order. The first span has no row, so a key with one span needs none.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Spans of one key, in order. A key with few spans has no [pages](super::lanes).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lane {
-    /// In a stored row, it is `None` only if the lane is empty.
-    pub first: Option<Turn>,
-    /// The number of the other spans, and a lower bound for their ranks.
-    pub rows: u64,
-    pub from: Rank,
+    /// The spans before the pages, and then those behind them.
+    pub ends: Vec<Turn>,
+    pub pages: u64,
+    /// A lower and an upper bound for the ranks in the pages; `None` without pages.
+    pub paged: Option<(Rank, Rank)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

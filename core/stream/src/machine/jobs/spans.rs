@@ -210,6 +210,7 @@ impl Queue {
         assert!(self.counts.sum() <= self.next, "the spans do not overlap: {self:?}");
         self.pass_dead(entry)?;
         self.settle(entry)?;
+        self.store_lines(entry);
         let mut due_ms = self.due_ms[JobState::Running].min(self.flow_due_ms(entry.head.clock_ms));
         for state in [JobState::Retrying, JobState::Dying] {
             // A wait that has ended needs no timer: the job only lacks a worker.
