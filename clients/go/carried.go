@@ -14,6 +14,11 @@ import (
 const (
 	// transactionsMax is the server's limit on the transactions of one request.
 	transactionsMax = 128
+	// gatheredMax is the most results for which a take waits. Further results gain little, and must still fit into the
+	// request.
+	gatheredMax = transactionsMax / 2
+	// gatherMax is the longest wait of a take for results. Handlers that do not wait themselves have ended by then.
+	gatherMax = 25 * time.Millisecond
 	// carriedBytesMax keeps a full request below the 1 MiB that proxies commonly allow. A larger transaction goes alone.
 	carriedBytesMax = 4096
 	// refusedFor is the time for which transactions go alone after a refused request. A node of release 0.7.0 refuses

@@ -178,8 +178,12 @@ func (d *dispatcher) takeJobs() {
 		} else {
 			take.id, take.isRepeated, failures = takeID(), false, 0
 			// A handler may have its result before this loop continues. The next take carries that result too.
-			d.locked(func() { d.isTakingNow = true })
+			var queued int
+			d.locked(func() { d.isTakingNow, queued = true, len(d.outbox.queued) })
 			d.accept(wire, takenAt)
+			if len(wire.Transactions) > 0 && len(wire.Jobs) >= take.limit {
+				d.gather(queued+len(wire.Jobs), time.Since(sentAt))
+			}
 			if isLast && len(wire.Jobs) == 0 {
 				d.stop()
 			}
@@ -199,6 +203,17 @@ func (d *dispatcher) takeJobs() {
 			d.accept(wire, takenAt)
 		}
 	}
+}
+
+// gather waits until this many results are queued, but no longer than the last request took. A commit costs about the
+// same for few transactions as for many. Without this wait, the handlers divide into groups that take turns, each with
+// its own commit.
+func (d *dispatcher) gather(count int, took time.Duration) {
+	var isLate bool
+	defer time.AfterFunc(min(took, gatherMax), func() { d.locked(func() { isLate = true }) }).Stop()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.waitFor(func() bool { return isLate || len(d.outbox.queued) >= min(count, gatheredMax) })
 }
 
 // free counts a handler as free while its result is on the way, so that one request can carry it and replace its job.

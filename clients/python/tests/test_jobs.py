@@ -34,6 +34,7 @@ from quorate import (
 )
 from quorate._models.request import Answer
 from quorate._transport.http import Message
+from quorate._workers.transactions import Gathering
 
 PATIENCE_S = 20
 
@@ -126,6 +127,30 @@ def test_finish_travels_with_the_next_take(keyspace: Keyspace, wire: Wire) -> No
     assert (sums, errors) == ([(1, True), (2, False), (3, False)], [])
     assert (keyspace.get("sent").text, counts(group)) == ("3", {})
     assert len([sent for sent in wire.sent if "transactions" in sent and sent.get("max")]) >= 3
+
+
+def test_the_jobs_of_a_take_share_a_commit(keyspace: Keyspace, wire: Wire, monkeypatch: pytest.MonkeyPatch) -> None:
+    # A busy machine must not end the wait.
+    monkeypatch.setattr(Gathering, "of", lambda count, _, now: Gathering(count, now + PATIENCE_S))
+    group = queue(keyspace, *map(str, range(80)))
+    group.worker("jobs").run(lambda job: job.finish(then=[txn.increment("sent")]), concurrency=8, until_idle=True)
+    sizes = [len(sent["transactions"]) for sent in wire.sent if "transactions" in sent]
+    assert keyspace.get("sent").text == "80"
+    assert sizes.count(8) >= 5, sizes
+
+
+def test_a_slow_job_does_not_hold_back_the_others(keyspace: Keyspace) -> None:
+    group, is_finished, waits = queue(keyspace, *map(str, range(12))), threading.Event(), list[bool]()
+
+    def handle(job: Job) -> None:
+        if job.text == "6":
+            waits.append(is_finished.wait(PATIENCE_S))
+        job.finish(then=[txn.increment("sent")])
+        if job.text == "11":
+            is_finished.set()
+
+    group.worker("jobs").run(handle, concurrency=2, until_idle=True)
+    assert (waits, keyspace.get("sent").text) == ([True], "12")
 
 
 @pytest.mark.parametrize("how", ["finish", "operation", "function"])

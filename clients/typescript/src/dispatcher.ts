@@ -5,7 +5,7 @@ import { aborted, amended, notApplied, QuorateError } from './errors.js';
 import { HeldJob, type Holder } from './held.js';
 import { onTermination, presentContext } from './host.js';
 import { describe, type Job } from './job.js';
-import { Outbox, type Parcel } from './outbox.js';
+import { Outbox, type Parcel, TRANSACTIONS_MAX } from './outbox.js';
 import { ATTEMPT_MS, ATTEMPT_MS_MIN, backoffMs } from './policy.js';
 import type { CallOptions } from './request.js';
 import { Scope, sleep } from './scope.js';
@@ -44,6 +44,10 @@ const REFUSED_MS = 60_000;
 const LATE_MS = 10_000;
 /** Time after which a job without a handler is released. A handler may continue after its job's result or transaction. */
 const READY_MS_MAX = 1000;
+/** Most results for which a take waits. Further results gain little, and must still fit into the request. */
+const GATHERED_MAX = TRANSACTIONS_MAX / 2;
+/** Longest wait of a take for results. Handlers that do not wait themselves have ended by then. */
+const GATHER_MS_MAX = 25;
 
 function unconfirmed(): QuorateError {
   const detail = 'the worker has stopped before a node confirmed the result';
@@ -185,8 +189,12 @@ export class Dispatcher implements Holder {
         pauseMs = PAUSE_MS + backoffMs(++failures);
       } else {
         [id, isRepeated, failures] = [takeId(), false, 0];
+        const awaited = this.#outbox.unsent + answer.jobs.length;
         this.#accept(answer, takenAt, endWatch());
         endWatch = undefined;
+        if (answer.transactions?.length && answer.jobs.length >= max) {
+          await this.#gather(awaited, performance.now() - sentAt);
+        }
         if (isLast && answer.jobs.length === 0) stop.end();
         if (answer.jobs.length === 0 && performance.now() - sentAt < take.waitMs / 2) pauseMs = PAUSE_MS;
       }
@@ -203,6 +211,18 @@ export class Dispatcher implements Holder {
       if (!(answer instanceof QuorateError)) this.#accept(answer, takenAt, true);
     }
     endWatch?.();
+  }
+
+  /**
+   * Waits until this many results are queued, but no longer than the last request took. A commit costs about the same
+   * for few transactions as for many. Without this wait, the handlers divide into groups that take turns, each with its
+   * own commit.
+   */
+  async #gather(count: number, tookMs: number): Promise<void> {
+    const waiting = new Scope(this.stop).limit(Math.min(tookMs, GATHER_MS_MAX), () => {});
+    waiting.onEnd(() => this.#wake());
+    await this.#until(() => waiting.aborted || this.#outbox.unsent >= Math.min(count, GATHERED_MAX));
+    waiting.end();
   }
 
   /** Sends the results that no take carries soon. */

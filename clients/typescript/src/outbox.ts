@@ -5,7 +5,7 @@ import type { Job } from './job.js';
 import { type Carried, type Effect, JOBS_MAX, type JobResult, type WireWork } from './work.js';
 
 /** The server's limit on the transactions of one request. */
-const TRANSACTIONS_MAX = 128;
+export const TRANSACTIONS_MAX = 128;
 
 export interface Parcel {
   job: Job;
@@ -24,6 +24,11 @@ export class Outbox {
   /** The number of results without an answer. */
   get size(): number {
     return this.#queued.length + this.#sent.size;
+  }
+
+  /** The number of results that wait for a request. */
+  get unsent(): number {
+    return this.#queued.length;
   }
 
   /** Whether the queued transactions and a further one fit into one request. */

@@ -22,6 +22,10 @@ use crate::{
 
 /// Size above which a transaction goes alone. A full request then stays below the 1 MiB that proxies commonly allow.
 const CARRIED_BYTES_MAX: usize = 4 * 1024;
+/// Most results for which a take waits. Further results gain little, and must still fit into the request.
+const GATHERED_MAX: usize = WORK_TRANSACTIONS_MAX / 2;
+/// Longest wait of a take for results. Handlers that do not wait themselves have ended by then.
+const GATHER_MAX: Duration = Duration::from_millis(25);
 /// Time for which transactions go alone after a refused request. A node of release 0.7.0 refuses all of them.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 /// Time for which they go alone after one has run out of time. A held key or a stopped shard would delay each request.
@@ -67,6 +71,27 @@ impl Carried {
     fn hand_back(self, answer: Option<TxnAnswer>) {
         // The handler may have been cancelled.
         drop(self.handler.send(answer));
+    }
+}
+
+/// The wait of a take for the results of the last take's jobs.
+///
+/// A commit costs about the same for few transactions as for many. Without this wait, the handlers divide into groups
+/// that take turns, each with its own commit.
+#[derive(Clone, Copy)]
+pub(super) struct Gathering {
+    count: usize,
+    pub until: Instant,
+}
+
+impl Gathering {
+    /// Waits for this many results, but no longer than the last request took.
+    pub fn new(count: usize, sent: Instant, now: Instant) -> Gathering {
+        Gathering { count: count.min(GATHERED_MAX), until: now + (now - sent).min(GATHER_MAX) }
+    }
+
+    pub fn is_over(self, unsent: usize, now: Instant) -> bool {
+        unsent >= self.count || now >= self.until
     }
 }
 

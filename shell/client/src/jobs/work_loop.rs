@@ -19,7 +19,7 @@ use tokio::{
 
 use super::{
     Job, StopRequests, Worker, WorkerError,
-    carried::{Carried, Transactions},
+    carried::{Carried, Gathering, Transactions},
     handlers::Handlers,
     job::{Stage, WorkerLink},
     order::StreamOrder,
@@ -87,6 +87,7 @@ pub(super) struct WorkLoop {
     link: WorkerLink,
     calls: mpsc::UnboundedReceiver<PendingResult>,
     transactions: Transactions,
+    gathering: Option<Gathering>,
     take: Option<Exchange>,
     report: Option<Exchange>,
     /// The take that is in flight, or whose outcome is unknown.
@@ -113,6 +114,8 @@ struct Exchange {
     results: Vec<PendingResult>,
     transactions: Vec<Carried>,
     sent: Instant,
+    /// Most jobs that the request takes.
+    max: u64,
     is_waiting: bool,
     is_repeated: bool,
     /// Whether the worker stops if the response has no job.
@@ -150,6 +153,7 @@ impl WorkLoop {
             handlers,
             calls,
             transactions,
+            gathering: None,
             take: None,
             report: None,
             open_take: None,
@@ -179,7 +183,8 @@ impl WorkLoop {
             }
             let batched_until = self.take.as_ref().map(|take| take.sent + BATCHING_MAX);
             let ends = [self.grace_ends_at, self.grace_ends_at.map(|end| end + LAST_RESULTS_MAX)];
-            let pauses = [Some(self.take_after), Some(self.report_after), batched_until];
+            let gathered_until = self.gathering.map(|gathering| gathering.until);
+            let pauses = [Some(self.take_after), Some(self.report_after), batched_until, gathered_until];
             let later = pauses.into_iter().chain(ends).flatten().filter(|time| *time > now);
             let wake_at = later.chain(due_at).min().unwrap_or(now + WAIT);
             tokio::select! {
@@ -208,7 +213,8 @@ impl WorkLoop {
 
     fn send(&mut self, now: Instant) {
         self.handlers.results.retain(|pending| !pending.is_obsolete());
-        if self.would_overtake() {
+        self.gathering = self.gathering.filter(|gathering| !gathering.is_over(self.unsent(), now));
+        if self.gathering.is_some() || self.would_overtake() {
             return;
         }
         // After an outage, a take must not get a job of this worker whose result is still on its way.
@@ -229,6 +235,11 @@ impl WorkLoop {
                 self.report = Some(self.exchange(WorkRequest::default(), results, now));
             }
         }
+    }
+
+    /// The number of results and transactions that wait for a request.
+    fn unsent(&self) -> usize {
+        self.handlers.results.len() + self.transactions.count()
     }
 
     /// Whether a queued result could arrive before an earlier result of its job, such as a renewal.
@@ -270,10 +281,10 @@ impl WorkLoop {
         let transactions = self.transactions.drain();
         request.transactions = transactions.iter().map(|carried| carried.transaction.clone()).collect();
         request.results = results.iter().map(|pending| pending.result.clone()).collect();
-        let (is_waiting, is_repeated) = (request.wait_ms > 0, request.repeated);
+        let (max, is_waiting, is_repeated) = (request.max, request.wait_ms > 0, request.repeated);
         self.group.keyspace.client.follow(&self.worker.group.keyspace.client);
         let response = self.group.work(request, self.worker.lease, None);
-        Exchange { response, results, transactions, sent, is_waiting, is_repeated, is_last: false }
+        Exchange { response, results, transactions, sent, max, is_waiting, is_repeated, is_last: false }
     }
 
     fn on_take(&mut self, take: Exchange, response: Result<WorkAnswer, Error>) {
@@ -283,6 +294,9 @@ impl WorkLoop {
         };
         let (now, open) = (Instant::now(), self.open_take.take().expect("a take in flight is open"));
         let is_empty = response.jobs.is_empty() && take.results.is_empty() && take.transactions.is_empty();
+        if !take.transactions.is_empty() && response.jobs.len() as u64 >= take.max {
+            self.gathering = Some(Gathering::new(self.unsent() + response.jobs.len(), take.sent, now));
+        }
         self.on_results(take.results, take.transactions, &mut response, take.sent);
         for taken in response.jobs {
             let link = Some(self.link.clone());

@@ -48,7 +48,7 @@ from .home import AsyncHome, Home
 from .log import log
 from .parts import Exchange, Result, Settings, Slot
 from .signals import was_stopped
-from .transactions import LATE_S, REFUSED_S, Carried, Transactions
+from .transactions import LATE_S, REFUSED_S, Carried, Gathering, Transactions
 
 WAIT_MS = 10_000
 """Wait of an idle worker's take."""
@@ -117,6 +117,7 @@ class Dispatch[J: TakenJob]:
         """The jobs whose handlers a stop may have ended, each with the time at which it fails without a stop."""
         self._results: list[Result[J]] = []
         self._transactions = Transactions[J]()
+        self._gathering = Gathering()
         self._results_are_sent = self._take_is_sent = self._taker_is_away = self._has_backlog = False
         self._reporter_sends = False
         self._lost_take: int | None = None
@@ -288,6 +289,16 @@ class Dispatch[J: TakenJob]:
 
     # The senders.
 
+    @property
+    def _unsent(self) -> int:
+        return len(self._results) + len(self._transactions.queued)
+
+    def gather_s(self, now: float) -> float:
+        """Returns the time for which the taker still waits for further results."""
+        if self._unsent >= self._gathering.count or now >= self._gathering.until:
+            self._gathering = Gathering()
+        return max(0, self._gathering.until - now)
+
     def next_exchange(self, is_taker: bool, now: float) -> Exchange[J] | None:
         """Returns a sender's next request; None if the sender must wait for its wakeup."""
         if is_taker:
@@ -352,6 +363,8 @@ class Dispatch[J: TakenJob]:
         if "take_id" not in exchange.document:
             return
         self._lost_take, self._has_backlog = None, len(jobs) >= exchange.document["max"]
+        if self._has_backlog and exchange.transactions:
+            self._gathering = Gathering.of(self._unsent + len(jobs), exchange.sent_at, now)
         # The lease began at an unknown time of the wait. After a long wait, a renewal is due at once.
         leased_at = max(exchange.sent_at, now - self.settings.lease_s / 3)
         release_at = now + min(QUEUED_S_MAX, self.settings.lease_s / 3)

@@ -98,9 +98,10 @@ class WorkerThreads[J: TakenJob]:
         dispatch, failures = self._dispatch, 0
         while not dispatch.is_over:
             with dispatch.lock:
-                exchange = dispatch.next_exchange(is_taker, time.monotonic())
+                gather_s = dispatch.gather_s(time.monotonic()) if is_taker else 0
+                exchange = None if gather_s else dispatch.next_exchange(is_taker, time.monotonic())
             if exchange is None:
-                (dispatch.taker if is_taker else dispatch.reporter).wait()
+                (dispatch.taker if is_taker else dispatch.reporter).wait(gather_s or None)
                 continue
             if (jobs := self._exchange(exchange)) is None:
                 failures += 1

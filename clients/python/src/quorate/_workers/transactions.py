@@ -7,13 +7,17 @@ same idempotency key if the outcome is unknown. So all errors, and all retries, 
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Self
 
 from quorate._models.jobs import TakenJob
 from quorate._runtime.background import AsyncWakeup, Wakeup
 
 TRANSACTIONS_MAX = 128
 """Most transactions of one request."""
+GATHERED_MAX = TRANSACTIONS_MAX // 2
+"""Most results for which a take waits. Further results gain little, and must still fit into the request."""
+GATHER_S_MAX = 0.025
+"""Longest wait of a take for results. Handlers that do not wait themselves have ended by then."""
 CARRIED_BYTES_MAX = 4096
 """Size above which a transaction goes alone. A full request then stays below the 1 MiB that proxies commonly allow."""
 REFUSED_S = 60.0
@@ -33,6 +37,23 @@ class Carried[J: TakenJob]:
     answer: Mapping[str, Any] | None = None
     is_open: bool = False
     """Whether a transaction without an answer may have been applied."""
+
+
+@dataclass(frozen=True, slots=True)
+class Gathering:
+    """The wait of a take for the results of the last take's jobs.
+
+    A commit costs about the same for few transactions as for many. Without this wait, the handlers divide into groups
+    that take turns, each with its own commit.
+    """
+
+    count: int = 0
+    until: float = -math.inf
+
+    @classmethod
+    def of(cls, count: int, sent_at: float, now: float) -> Self:
+        """Waits for this many results, but no longer than the last request took."""
+        return cls(min(count, GATHERED_MAX), now + min(now - sent_at, GATHER_S_MAX))
 
 
 @dataclass(slots=True)
