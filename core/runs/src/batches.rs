@@ -135,7 +135,8 @@ impl<T, R> Shard<'_, T, R> {
     async fn settle<S: Store>(mut self, store: &S, guess: Guess) -> Vec<(usize, Settled<R>)> {
         for round in 0..ROUNDS_MAX {
             let mut snapshot = Snapshot::default();
-            if round == 0 && guess == Guess::NewRuns {
+            let is_guessed = round == 0 && guess == Guess::NewRuns;
+            if is_guessed {
                 for number in &self.pending {
                     snapshot.keys.insert(self.items[*number].0.part(Part::Header), None);
                 }
@@ -168,7 +169,7 @@ impl<T, R> Shard<'_, T, R> {
                 outcomes.push(batch.outcomes);
             }
             for (written, outcomes) in join(writes).await.into_iter().zip(outcomes) {
-                self.conclude(written, outcomes);
+                self.conclude(written, outcomes, is_guessed);
             }
             if self.pending.is_empty() {
                 return self.settled;
@@ -235,12 +236,18 @@ impl<T, R> Shard<'_, T, R> {
         batches
     }
 
-    fn conclude(&mut self, written: Result<Written, Problem>, outcomes: Vec<(usize, Result<R, Problem>)>) {
+    fn conclude(
+        &mut self,
+        written: Result<Written, Problem>,
+        outcomes: Vec<(usize, Result<R, Problem>)>,
+        is_guessed: bool,
+    ) {
         let may_be_one = match &written {
             Ok(written) => matches!(written, Written::Rejected),
             Err(problem) => may_concern_one(problem),
         };
-        if may_be_one && outcomes.len() > 1 {
+        // A full disk refuses a transaction before its compares, and a run that exists needs no write.
+        if may_be_one && (outcomes.len() > 1 || is_guessed) {
             for (number, _) in outcomes {
                 self.alone.insert(number);
                 self.pending.push(number);

@@ -335,6 +335,8 @@ async fn a_disk_quota_refuses_starts_and_signals_while_a_worker_finishes_its_run
     }
     assert!(refusal.ends_with("QUOTA_EXCEEDED"), "{refusal}");
     assert_eq!(order.refusal("signal", json!({"id": "first", "name": "paid"})).await, refusal);
+    // A refusal would tell the caller that this run does not exist.
+    assert_eq!(order.refusal("start", json!({"runs": [{"id": "0", "input": input}]})).await, "200 success");
     let (job, _) = order.claim("first").await;
     order.finish(&job, json!({"sequence": 1, "end": true})).await;
     assert_eq!(order.state("first").await, "completed");
