@@ -2,7 +2,7 @@
 """Measures Quorate's durable functions, beside DBOS on PostgreSQL, and Restate.
 
 Prints a Markdown table for each load, which benches/runs/README.md explains. Only one system runs at a time, and each
-measurement begins with empty servers. Ends only processes that it started, by pid.
+round begins with empty servers. Ends only processes that it started, by pid.
 """
 
 import argparse
@@ -11,6 +11,7 @@ import os
 import subprocess
 import sys
 import tempfile
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -19,6 +20,7 @@ sys.path[1:1] = [str(ROOT / "benches"), str(ROOT / "verify/process")]
 
 from meter import Cost, Meter, spread
 from rounds import alternate
+from stages import Profiler, report
 
 import engines
 import harness
@@ -27,6 +29,9 @@ RUST = ROOT / "target/release/examples/runs_load"
 STEPS = 3
 # The share of a load that runs before the measurement, so that connections are open and code is compiled.
 WARM_UP = 0.1
+
+type Costs = tuple[Cost, Cost]
+"""The cost of a run for the servers, and for the application's process."""
 
 
 @dataclass(frozen=True)
@@ -68,21 +73,25 @@ def ask(program: subprocess.Popen[str], load: Load, prefix: str) -> list[int]:
     return json.loads(line)
 
 
-def measure(engine: engines.Engine, load: Load, parent: str | None) -> tuple[Cost, Cost]:
-    """Returns the cost of a run for the servers, and for the application's process."""
+def measure(program: subprocess.Popen[str], meter: Meter, name: str, load: Load) -> Costs:
+    assert ask(program, load.warm_up(), f"warm-{name}") == load.warm_up().results(), "a run has a wrong result"
+    with meter as servers, Meter([program.pid]) as application:
+        results = ask(program, load, name)
+    assert results == load.results(), "a run has a wrong result"
+    if load.function == "writes":
+        counters = ask(program, replace(load, function="counter"), name)
+        assert counters == [STEPS] * load.runs, "a step's write has not taken effect exactly once"
+    return servers.cost(load.runs), application.cost(load.runs)
+
+
+def measure_all(system: str, loads: Mapping[str, Load], given: argparse.Namespace) -> dict[str, Costs]:
     with (
-        tempfile.TemporaryDirectory(prefix="quorate-runs-", dir=parent) as folder,
-        engine(folder) as started,
+        tempfile.TemporaryDirectory(prefix="quorate-runs-", dir=given.folder) as folder,
+        engines.engines_of(given.binary, given.rust)[system](folder) as started,
         engines.running(started.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program,
     ):
-        assert ask(program, load.warm_up(), "warm") == load.warm_up().results(), "a run has a wrong result"
-        with started.meter as servers, Meter([program.pid]) as application:
-            results = ask(program, load, "run")
-        assert results == load.results(), "a run has a wrong result"
-        if load.function == "writes":
-            counters = ask(program, replace(load, function="counter"), "run")
-            assert counters == [STEPS] * load.runs, "a step's write has not taken effect exactly once"
-    return servers.cost(load.runs), application.cost(load.runs)
+        meter = Profiler(started.meter.pids) if given.stages and system.startswith("quorate") else started.meter
+        return {name: measure(program, meter, name, load) for name, load in loads.items()}
 
 
 def arguments() -> argparse.Namespace:
@@ -97,6 +106,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--children", type=int, default=1000, help="[%(default)s]")
     parser.add_argument("--folder", help="on the disk to measure [the temporary folder]")
     parser.add_argument("--rust", type=Path, default=RUST, help="the application in Rust [%(default)s]")
+    parser.add_argument("--stages", action="store_true", help="profile the nodes of Quorate with perf")
     given = parser.parse_args()
     if min(given.runs, given.callers, given.rounds) < 1 or given.callers > engines.CALLERS_MAX or given.children < 10:
         parser.error(f"a measurement needs a run, a round, ten children, and 1 to {engines.CALLERS_MAX} callers")
@@ -105,20 +115,22 @@ def arguments() -> argparse.Namespace:
 
 def main() -> None:
     given = arguments()
-    known = engines.engines_of(given.binary, given.rust)
-    loads = loads_of(given.runs, given.callers, given.children)
-    for name in given.loads:
-        load = loads[name]
-        results = alternate(given.systems, given.rounds, lambda one: measure(known[one], load, given.folder))
+    known = loads_of(given.runs, given.callers, given.children)
+    loads = {name: known[name] for name in given.loads}
+    results = alternate(given.systems, given.rounds, lambda system: measure_all(system, loads, given))
+    for name, load in loads.items():
         size = f"{load.first_input:,}" if load.first_input else f"{load.runs:,} runs, {load.callers:,} at once"
         print(f"\n| {name}: {size} | runs/s | ms for a run | servers' CPU µs | application's CPU µs |")
         print("|---|---:|---:|---:|---:|")
         for system, rounds in results.items():
-            servers, application = zip(*rounds, strict=True)
+            servers, application = zip(*(costs[name] for costs in rounds), strict=True)
             rates = [cost.per_second for cost in servers]
             times = [load.callers * 1000 / rate for rate in rates]
             cpu = [spread([cost.cpu_us for cost in costs], 0) for costs in (servers, application)]
             print(f"| `{system}` | {' | '.join([spread(rates, 1), spread(times, 1), *cpu])} |", flush=True)
+    last = {f"{system}, {name}": costs[0] for system, rounds in results.items() for name, costs in rounds[-1].items()}
+    if profiles := {title: cost for title, cost in last.items() if cost.stages}:
+        print(f"\n{report(profiles)}")
 
 
 if __name__ == "__main__":
