@@ -61,6 +61,8 @@ type Client struct {
 	turns         perKeyspace[*turns]
 	isFollowing   atomic.Bool
 	session       Session
+	runStarts     sharing[[]StartedRun]
+	runWaits      sharing[RunResults]
 	// leaderlessUntil maps a keyspace's name to the time until which its writes get no automatic key.
 	leaderlessUntil sync.Map
 	// keyTTLs maps a keyspace's name to its idempotency_ttl_s, if the client has seen the contract.

@@ -91,29 +91,46 @@ type StartedRun struct {
 
 // Start starts a run, or returns the existing run of its ID. It is safe to repeat with the same ID.
 func (f Function) Start(ctx context.Context, run NewRun) (StartedRun, error) {
-	started, err := f.StartMany(ctx, []NewRun{run})
+	document, err := f.encode(ctx, run)
 	if err != nil {
 		return StartedRun{}, err
 	}
-	return started[0], nil
+	started, place, err := f.keyspace.client.runStarts.ask(ctx, f, document, Unknown, f.start)
+	if err != nil {
+		return StartedRun{}, err
+	}
+	return started[place], nil
 }
 
 // StartMany starts up to 1000 runs in one request. After an error, some of them may have started.
-func (f Function) StartMany(ctx context.Context, runs []NewRun) ([]StartedRun, error) {
-	encoded := convert(runs, NewRun.encode)
-	if tracer := f.keyspace.client.tracer; tracer != nil {
-		if parent := tracer.TraceContext(ctx).Parent; parent != "" {
-			for _, run := range encoded {
-				run[traceparentName] = parent
-			}
+func (f Function) StartMany(ctx context.Context, runs []NewRun) (_ []StartedRun, err error) {
+	documents := make([]json.RawMessage, len(runs))
+	for i, run := range runs {
+		if documents[i], err = f.encode(ctx, run); err != nil {
+			return nil, err
 		}
 	}
+	return f.start(ctx, documents)
+}
+
+func (f Function) encode(ctx context.Context, run NewRun) (json.RawMessage, error) {
+	fields := run.encode()
+	if tracer := f.keyspace.client.tracer; tracer != nil {
+		if parent := tracer.TraceContext(ctx).Parent; parent != "" {
+			fields[traceparentName] = parent
+		}
+	}
+	encoded := f.request(idempotent, "POST").json(fields)
+	return encoded.body, encoded.err
+}
+
+func (f Function) start(ctx context.Context, runs []json.RawMessage) ([]StartedRun, error) {
 	type wireStarted struct {
 		Created bool
 		Run     wireRun
 	}
 	var wire struct{ Runs []wireStarted }
-	got, err := f.request(idempotent, "POST", "start").json(object{"runs": encoded}).send(ctx, &wire)
+	got, err := f.request(idempotent, "POST", "start").json(object{"runs": runs}).send(ctx, &wire)
 	if err == nil && len(wire.Runs) != len(runs) {
 		err = undecodable(fmt.Errorf("%d results for %d runs", len(wire.Runs), len(runs)), Unknown)
 	}
@@ -137,6 +154,10 @@ type RunResults struct {
 
 // Results returns those of up to 1000 runs that have ended. It waits for the first of them for up to a minute.
 func (f Function) Results(ctx context.Context, ids []string, wait time.Duration) (RunResults, error) {
+	return f.results(ctx, ids, wait)
+}
+
+func (f Function) results(ctx context.Context, ids any, wait time.Duration) (RunResults, error) {
 	type wireEnded struct {
 		Run    wireRun
 		Result string
@@ -154,18 +175,28 @@ func (f Function) Results(ctx context.Context, ids []string, wait time.Duration)
 // Result waits for the end of a run, and returns its result. The error is a [*RunError] if the run has failed or was
 // cancelled, and matches [ErrKeyNotFound] if the run does not exist.
 func (f Function) Result[T any](ctx context.Context, id string) (none T, _ error) {
+	document, err := toJSON(id)
+	if err != nil {
+		return none, err
+	}
+	send := func(ctx context.Context, ids []json.RawMessage) (RunResults, error) {
+		return f.results(ctx, ids, resultWait)
+	}
+	// JSON replaces the bytes that are no UTF-8, and so does this conversion.
+	id = string([]rune(id))
 	for {
-		switch results, err := f.Results(ctx, []string{id}, resultWait); {
+		results, _, err := f.keyspace.client.runWaits.ask(ctx, f, json.RawMessage(document), NotApplied, send)
+		switch at := slices.IndexFunc(results.Ended, func(run EndedRun) bool { return run.ID == id }); {
 		case err != nil:
 			return none, err
-		case len(results.Missing) > 0:
+		case slices.Contains(results.Missing, id):
 			return none, notApplied(ErrKeyNotFound, fmt.Sprintf("function %s has no run %q", f.name, id),
 				"check the ID; an ended run is deleted after its retention")
-		case len(results.Ended) == 0:
-		case results.Ended[0].State != RunCompleted:
-			return none, &RunError{results.Ended[0].RunStatus}
+		case at < 0:
+		case results.Ended[at].State != RunCompleted:
+			return none, &RunError{results.Ended[at].RunStatus}
 		default:
-			return fromJSON[T]("the result", string(results.Ended[0].Result))
+			return fromJSON[T]("the result", string(results.Ended[at].Result))
 		}
 	}
 }

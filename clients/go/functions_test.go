@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -258,4 +259,33 @@ func TestReturnDuringAStepFailsTheRun(t *testing.T) {
 	if text := failureOf(t, f, "1").Error; !strings.Contains(text, "returned during a step") || undos != 1 {
 		t.Errorf("the run has failed with %s after %d undos", text, undos)
 	}
+}
+
+func TestSimultaneousCallsFailAlone(t *testing.T) {
+	echo := sharded(t).Function("echo")
+	cancelled, cancel := context.WithCancel(context.Background())
+	var starts, waits sync.WaitGroup
+	for number := range 20 {
+		starts.Add(1)
+		waits.Go(func() {
+			id, wantStart, wantResult, own := fmt.Sprint(number), error(nil), error(nil), context.Background()
+			if number == 7 {
+				id, wantStart, wantResult = "a~b", quorate.ErrInvalidArgument, quorate.ErrKeyNotFound
+			}
+			started, err := echo.Start(own, quorate.NewRun{ID: id, Input: number})
+			if starts.Done(); !errors.Is(err, wantStart) || err == nil && started.ID != id {
+				t.Errorf("the start of %s: got %q, %v", id, started.ID, err)
+			}
+			if number == 0 {
+				own, wantResult = cancelled, quorate.ErrCancelled
+			}
+			if result, err := echo.Result[int](own, id); !errors.Is(err, wantResult) || err == nil && result != number {
+				t.Errorf("the result of %s: got %d, %v", id, result, err)
+			}
+		})
+	}
+	starts.Wait()
+	cancel()
+	server.RunUntilIdle(t, workOf(echo, 4, func(_ *quorate.Run, number int) (int, error) { return number, nil }))
+	waits.Wait()
 }

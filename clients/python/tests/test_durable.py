@@ -12,11 +12,13 @@ import pytest
 from conftest import binary
 
 from quorate import (
+    AsyncClient,
     AsyncKeyspace,
     AsyncRun,
     AsyncStep,
     AsyncTransaction,
     ConflictError,
+    Credentials,
     DeadlineExceededError,
     InvalidArgumentError,
     Keyspace,
@@ -268,3 +270,29 @@ def test_no_use_of_asyncio_skips_an_undo(quorate_async_keyspace: AsyncKeyspace) 
             assert (cause in str(ended.value.run.error), (await shop.get(cause)).text) == (True, "0")
 
     asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
+
+
+def test_simultaneous_calls_share_a_request_and_fail_alone(quorate_server: Server) -> None:
+    async def main() -> None:
+        async with AsyncClient(quorate_server.endpoint, credentials=Credentials()) as client:
+            echo = client.keyspace().function("shared")
+            first, second = await asyncio.gather(echo.start("1", 1), echo.start("2", 2))
+            assert (first.id, second.id) == ("1", "2")
+            assert first.receipt is second.receipt
+            wrong, third = await asyncio.gather(echo.start("a~b"), echo.start("3", 3), return_exceptions=True)
+            assert isinstance(wrong, InvalidArgumentError)
+            assert not isinstance(third, BaseException)
+
+            waits = [asyncio.create_task(echo.result(each)) for each in ("1", "absent", "2", "3")]
+            with pytest.raises(NotFoundError):
+                await waits[1]
+            waits[0].cancel()
+
+            @echo
+            async def _(_run: AsyncRun, number: int) -> int:
+                return number
+
+            await echo.worker().run_until_idle()
+            assert await asyncio.gather(*waits[2:]) == [2, 3]
+
+    asyncio.run(main())

@@ -11,6 +11,7 @@ import { backoffMs } from './policy.js';
 import { decodeProblem } from './request.js';
 import { Cancelled, fitting, RUNS_MAX, type WireStep } from './runs.js';
 import { Scope, sleep } from './scope.js';
+import { soon } from './sharing.js';
 import { DELAY_MS_MAX, isObstacle } from './work.js';
 
 /** Requests under way at a time. Further operations wait, and then share a request. */
@@ -70,8 +71,6 @@ class Exit extends Error {
 
 /** Its stack would tell nothing, and cost time in each run. */
 const EXIT = new Exit('the run does not continue in this call of its function');
-/** Runs a step after the continuations of all settled promises, so that they share a request. */
-const soon: (step: () => void) => unknown = Object(globalThis).setImmediate ?? setTimeout;
 
 export function unknownVerdict(verdict: string | undefined): Ending {
   const error = invalid(`a node has sent the unexpected verdict ${verdict}`, "use the client of the cluster's release");

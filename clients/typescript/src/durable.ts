@@ -34,6 +34,7 @@ import {
   waitMs,
 } from './runs.js';
 import { countdown, Scope, sleep } from './scope.js';
+import { Sharing } from './sharing.js';
 import { presentParent } from './trace.js';
 import { isOutage } from './work.js';
 import { settingsOf, Worker, type WorkerOptions } from './worker.js';
@@ -59,6 +60,7 @@ export interface RunListOptions extends CallOptions, RunKey {
 /** The time limit begins anew at each step, and `onError` also gets the errors of steps and runs. */
 export type FunctionWorkerOptions = Omit<WorkerOptions, 'backoff'>;
 
+type WireResults = { runs: { run: WireStatus; result: string | null }[]; missing: string[] };
 type WireDetails = { run: WireStatus; input: string; result: string | null; steps: WireStep[]; next: string | null };
 
 export class DurableFunction<Input = unknown, Result = unknown> implements FunctionName<Input, Result> {
@@ -67,6 +69,8 @@ export class DurableFunction<Input = unknown, Result = unknown> implements Funct
   readonly #channel: Channel;
   readonly #path: string;
   readonly #definition: Definition | undefined;
+  readonly #starts = new Sharing((documents) => this.#start(documents));
+  readonly #waits = new Sharing((ids) => this.#results(ids, POLL_MS_MAX));
 
   /** Use `Keyspace.function`. */
   constructor(
@@ -93,21 +97,21 @@ export class DurableFunction<Input = unknown, Result = unknown> implements Funct
 
   /** Starts a run, or returns the existing run with this ID. Without an ID, the run gets a random ID. */
   async start(id?: string, input?: Input, { key, ...options }: RunKey & CallOptions = {}): Promise<RunStatus> {
-    return (await this.startMany([{ id, input, key }], options))[0] as RunStatus;
+    if (hasAny(options)) return (await this.startMany([{ id, input, key }], options))[0] as RunStatus;
+    const [started, place] = await this.#starts.ask(this.#encode({ id, input, key }));
+    return started[place] as RunStatus;
   }
 
   /** Starts runs, with one request for up to 1,000 runs and 2 MiB. After an error, some may have started. */
   async startMany(runs: readonly NewRun<Input>[], options?: CallOptions): Promise<RunStatus[]> {
     checkArray('runs', runs);
-    const { openTelemetry, timeoutMs } = this.#channel.transport;
-    const [traceparent, leftMs] = [presentParent(openTelemetry), countdown(options?.timeoutMs ?? timeoutMs)];
-    const documents = runs.map((run) => writeJson({ ...encodeRun(run), traceparent }));
+    const leftMs = countdown(options?.timeoutMs ?? this.#channel.transport.timeoutMs);
+    const documents = runs.map((run) => this.#encode(run));
     const started: RunStatus[] = [];
     while (documents.length > 0) {
-      const body = `{"runs":[${documents.splice(0, fitting(documents)).join()}]}`;
-      type Wire = { runs: { run: WireStatus }[] };
-      const { json, receipt } = await this.#post<Wire>('start', { body }, { ...options, timeoutMs: leftMs() });
-      started.push(...json.runs.map(({ run }) => decodeStatus(run, receipt)));
+      started.push(
+        ...(await this.#start(documents.splice(0, fitting(documents)), { ...options, timeoutMs: leftMs() })),
+      );
     }
     return started;
   }
@@ -127,20 +131,26 @@ export class DurableFunction<Input = unknown, Result = unknown> implements Funct
     const [leftMs, open, found] = [countdown(timeoutMs), new Set(ids), new Map<string, Result>()];
     while (open.size > 0) {
       const [asked, waitMs] = [[...open.values().take(RUNS_MAX)], Math.ceil(Math.min(POLL_MS_MAX, leftMs()))];
-      type Wire = { runs: { run: WireStatus; result: string | null }[]; missing: string[] };
-      const body = writeJson({ ids: asked, wait_ms: waitMs });
-      const { json, receipt } = await this.#post<Wire>('results', { kind: 'read', body, waitMs }, others);
-      if (json.missing.length > 0) {
-        const detail = `the function ${this.name} has no run ${json.missing[0]}`;
+      const documents = asked.map((id) => writeJson(id));
+      const mayShare = asked.length === 1 && waitMs === POLL_MS_MAX && !hasAny(others);
+      const { json, receipt } = mayShare
+        ? (await this.#waits.ask(documents.join()))[0]
+        : await this.#results(documents, waitMs, others);
+      const [missing, ended] = [
+        json.missing.find((id) => open.has(id)),
+        json.runs.filter(({ run }) => open.has(run.id)),
+      ];
+      if (missing !== undefined) {
+        const detail = `the function ${this.name} has no run ${missing}`;
         throw notApplied('KEY_NOT_FOUND', detail, 'check the ID, or start the run');
       }
-      for (const { run, result } of json.runs) {
+      for (const { run, result } of ended) {
         const Failure = run.state === 'cancelled' ? RunCancelled : RunFailed;
         if (run.state !== 'completed') throw new Failure(decodeStatus(run, receipt));
         found.set(run.id, fromJson(result));
         open.delete(run.id);
       }
-      if (json.runs.length === 0 && leftMs() === 0) {
+      if (ended.length === 0 && leftMs() === 0) {
         const detail = `run ${asked[0]} of ${this.name} has not ended within ${timeoutMs} ms`;
         throw notApplied('DEADLINE_EXCEEDED', detail, 'wait again, and check that a worker runs');
       }
@@ -202,6 +212,21 @@ export class DurableFunction<Input = unknown, Result = unknown> implements Funct
   async advanceTime(ms: number, options?: CallOptions): Promise<number> {
     const request = { kind: 'write', isKeyless: true, body: writeJson({ by_ms: waitMs('ms', ms) }) } as const;
     return (await this.#post<{ moved: number }>('advance', request, options)).json.moved;
+  }
+
+  #encode(run: NewRun<Input>): string {
+    return writeJson({ ...encodeRun(run), traceparent: presentParent(this.#channel.transport.openTelemetry) });
+  }
+
+  async #start(documents: readonly string[], options?: CallOptions): Promise<RunStatus[]> {
+    type Wire = { runs: { run: WireStatus }[] };
+    const { json, receipt } = await this.#post<Wire>('start', { body: `{"runs":[${documents.join()}]}` }, options);
+    return json.runs.map(({ run }) => decodeStatus(run, receipt));
+  }
+
+  #results(ids: readonly string[], waitMs: number, options?: CallOptions): Promise<Reply<WireResults>> {
+    const body = `{"ids":[${ids.join()}],"wait_ms":${waitMs}}`;
+    return this.#post('results', { kind: 'read', body, waitMs }, options);
   }
 
   async #change(verb: string, document: object, options?: CallOptions): Promise<RunChanged> {
@@ -287,6 +312,11 @@ export async function listFunctions(channel: Channel, options?: CallOptions): Pr
   type Wire = { functions: (Omit<FunctionInfo, 'retentionS'> & { retention_s: number | null })[] };
   const { json } = await channel.get<Wire>('/functions', {}, options);
   return json.functions.map(({ retention_s, ...counts }) => ({ ...counts, retentionS: retention_s ?? undefined }));
+}
+
+/** A call with a signal or a time limit of its own shares no request. */
+function hasAny(options: object): boolean {
+  return Object.values(options).some((value) => value !== undefined);
 }
 
 function pathOf(name: string): string {

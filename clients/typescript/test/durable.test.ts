@@ -165,3 +165,15 @@ check('children count once, and a cancellation aborts a step', async (shop) => {
   await working;
   assert.deepEqual([undone, (await shop.get('sum')).text], [[numbers.map((number) => number ** 2)], '780']);
 });
+
+check('simultaneous calls share a request, and fail alone', async (shop) => {
+  const echo = shop.function('echo', (_: Run, number: number) => number);
+  const [first, second] = await Promise.all([echo.start('1', 1), echo.start('2', 2)]);
+  assert.deepEqual([first.id, second.id], ['1', '2']);
+  assert.equal(first.receipt, second.receipt);
+  await Promise.all([assert.rejects(echo.start('a~b', 0), { code: 'INVALID_ARGUMENT' }), echo.start('3', 3)]);
+  const results = Promise.all(['3', '1', '2'].map((id) => echo.result(id)));
+  await assert.rejects(echo.result('absent'), { code: 'KEY_NOT_FOUND' });
+  await server.runUntilIdle(echo);
+  assert.deepEqual(await results, [3, 1, 2]);
+});

@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Self
 
@@ -27,6 +27,7 @@ from quorate._models.runs import (
     wait_ms,
 )
 from quorate._models.together import fitting
+from quorate._runtime.sharing import AsyncSharing
 from quorate._transport.trace import trace_header
 from quorate._workers.home import AsyncHome
 
@@ -42,6 +43,9 @@ POLL_S_MAX = 30.0
 LIST_RUNS = 100
 """Runs on a page of a list."""
 
+type _Ended = tuple[Mapping[str, tuple[RunStatus, str | None]], Sequence[str]]
+"""The runs that have ended, with their results, and the IDs without a run."""
+
 
 class AsyncFunction(NamedFunction):
     """A handle for one durable function. As a decorator, it gets the function's code, which only workers need."""
@@ -52,6 +56,7 @@ class AsyncFunction(NamedFunction):
             raise invalid(f"version is {version}", "pass an unsigned number of 32 bits")
         self.keyspace, self.version, self.path = keyspace, version, f"{keyspace.path}/functions/{segment(name)}"
         self._body: Callable[[AsyncRun, Any], object] | None = None
+        self._starts, self._waits = AsyncSharing(self._start), AsyncSharing(self._results)
 
     def __call__(self, body: Callable[[AsyncRun, Any], object], /) -> Self:
         """Sets the code, which gets the run and its input, and returns the result."""
@@ -92,7 +97,10 @@ class AsyncFunction(NamedFunction):
         """Starts a run, or returns the existing run with this ID. Without an ID, the run gets a random ID. `key` is for
         flow control and lists.
         """
-        return (await self.start_many([NewRun(id, input, key)], deadline_s=deadline_s))[0]
+        if deadline_s is not None:
+            return (await self.start_many([NewRun(id, input, key)], deadline_s=deadline_s))[0]
+        started, place = await self._starts.ask(as_json(run_json(NewRun(id, input, key)) | trace_header()))
+        return started[place]
 
     async def start_many(self, runs: Sequence[NewRun], *, deadline_s: float | None = None) -> tuple[RunStatus, ...]:
         """Starts runs, with one round trip for up to 1,000 runs and 2 MiB. After an error, some may have started."""
@@ -101,9 +109,7 @@ class AsyncFunction(NamedFunction):
         started: tuple[RunStatus, ...] = ()
         while rest := documents[len(started) : len(started) + RUNS_MAX]:
             rest = rest[: fitting([*map(len, rest)], REQUEST_BYTES_MAX)]
-            request = self._write("start", b'{"runs":[%b]}' % b",".join(rest), _started)
-            left_s = deadline.for_next_request() if started else deadline_s
-            started += await self.keyspace.client.call(request, deadline_s=left_s)
+            started += await self._start(rest, deadline.for_next_request() if started else deadline_s)
         return started
 
     async def result(self, id: str, timeout_s: float | None = None) -> Any:
@@ -118,10 +124,12 @@ class AsyncFunction(NamedFunction):
         ids, found = several("IDs", ids), dict[str, Any]()
         while open_ids := [each for each in dict.fromkeys(ids) if each not in found][:RUNS_MAX]:
             wait_s = max(0.0, min(POLL_S_MAX, until - time.monotonic()))
-            body = as_json({"ids": open_ids, "wait_ms": milliseconds(wait_s)})
-            request = Request("POST", f"{self.path}/results", _ended, body=body, wait_s=wait_s)
-            ended, missing = await self.keyspace.client.call(request)
-            if missing:
+            if len(open_ids) == 1 and wait_s == POLL_S_MAX:
+                (all_ended, all_missing), _ = await self._waits.ask(as_json(open_ids[0]))
+            else:
+                all_ended, all_missing = await self._results([*map(as_json, open_ids)], wait_s)
+            ended = [all_ended[each] for each in open_ids if each in all_ended]
+            if missing := [each for each in all_missing if each in open_ids]:
                 detail = f"the function {self.name} has no run {missing[0]}"
                 raise error(Problem("KEY_NOT_FOUND", "not_applied", detail, "check the ID, or start the run", True))
             found.update((run.id, result_of(run, result)) for run, result in ended)
@@ -171,6 +179,15 @@ class AsyncFunction(NamedFunction):
         request = self._write("advance", body, lambda answer: int(answer.json["moved"]))
         return await self.keyspace.client.call(replace(request, repeatable=False))
 
+    async def _start(self, documents: Sequence[bytes], deadline_s: float | None = None) -> tuple[RunStatus, ...]:
+        request = self._write("start", b'{"runs":[%b]}' % b",".join(documents), _started)
+        return await self.keyspace.client.call(request, deadline_s=deadline_s)
+
+    async def _results(self, ids: Sequence[bytes], wait_s: float = POLL_S_MAX) -> _Ended:
+        body = b'{"ids":[%b],"wait_ms":%d}' % (b",".join(ids), milliseconds(wait_s))
+        request = Request("POST", f"{self.path}/results", _ended, body=body, wait_s=wait_s)
+        return await self.keyspace.client.call(request)
+
     async def _page(self, id: str, after: str | None) -> tuple[RunDetails, str | None]:
         request = Request("GET", f"{self.path}/run", run_details, {"id": id, "after": after})
         return await self.keyspace.client.call(request)
@@ -188,6 +205,7 @@ def _started(answer: Answer) -> tuple[RunStatus, ...]:
     return tuple(run_status(each["run"], receipt) for each in answer.json["runs"])
 
 
-def _ended(answer: Answer) -> tuple[Sequence[tuple[RunStatus, str | None]], Sequence[str]]:
+def _ended(answer: Answer) -> _Ended:
     said, receipt = answer.json, answer.receipt
-    return [(run_status(each["run"], receipt), each["result"]) for each in said["runs"]], said["missing"]
+    ended = {each["run"]["id"]: (run_status(each["run"], receipt), each["result"]) for each in said["runs"]}
+    return ended, said["missing"]
