@@ -1,9 +1,9 @@
 //! The changes that clients make to a run from outside: signals, cancellations, resumptions, and a test's time.
 
 use types::limits::RANGE_ITEMS_MAX;
-use types::{ErrorCode, Problem};
+use types::{ErrorCode, Problem, unexpected};
 
-use crate::batches::{Guess, after_effects, apply_all, apply_one};
+use crate::batches::{Guess, Planner, after_effects, apply_all, apply_one};
 use crate::commits::add_bytes;
 use crate::draft::{Draft, Planned};
 use crate::ends::{End, finish};
@@ -67,7 +67,7 @@ fn set_signal(
 pub async fn cancel<S: Store>(store: &S, function: &str, id: &str) -> Result<(bool, State), Problem> {
     check_function(function)?;
     let keys = RunKeys::of(function, id);
-    let cancellation = apply_one(store, (keys.clone(), true), cancel_one).await?;
+    let cancellation = cancel_all(store, &[(keys.clone(), true)]).await?.pop().ok_or_else(unexpected)?;
     if cancellation.is_cancelled && cancellation.has_children {
         cancel_descendants(store, keys).await.map_err(after_effects)?;
     }
@@ -82,13 +82,33 @@ struct Cancellation {
     state: State,
 }
 
-fn cancel_one(draft: &mut Draft<'_>, keys: &RunKeys, must_exist: &bool) -> Planned<Cancellation> {
-    let found = if *must_exist { Some(draft.existing(keys)?) } else { draft.run(keys)? };
+/// Cancels runs. The end of an unstarted run adds bytes, which a full `quota_bytes` refuses. The mere mark adds none, and
+/// lets an operator delete the run.
+async fn cancel_all<S: Store>(store: &S, runs: &[(RunKeys, bool)]) -> Result<Vec<Cancellation>, Problem> {
+    let ending: Planner<bool, Cancellation> =
+        |draft, keys, must_exist| cancel_one(draft, keys, *must_exist, true);
+    let marking: Planner<bool, Cancellation> =
+        |draft, keys, must_exist| cancel_one(draft, keys, *must_exist, false);
+    match apply_all(store, runs, ending, Guess::Nothing).await {
+        Err(problem) if problem.code == ErrorCode::QuotaExceeded => {
+            apply_all(store, runs, marking, Guess::Nothing).await
+        }
+        cancellations => cancellations,
+    }
+}
+
+fn cancel_one(
+    draft: &mut Draft<'_>,
+    keys: &RunKeys,
+    must_exist: bool,
+    may_end: bool,
+) -> Planned<Cancellation> {
+    let found = if must_exist { Some(draft.existing(keys)?) } else { draft.run(keys)? };
     let Some(mut run) = found else { return Ok(Cancellation::default()) };
     let is_new = !run.header.is_cancelled && !run.header.state.has_ended();
     if is_new {
         run.header.is_cancelled = true;
-        if run.header.version.is_none() {
+        if may_end && run.header.version.is_none() {
             finish(draft, &mut run, End::Unwound)?;
         } else if run.header.is_interrupted() {
             wake(draft, &mut run);
@@ -110,7 +130,7 @@ pub(crate) async fn cancel_descendants<S: Store>(store: &S, root: RunKeys) -> Re
     let mut parents = vec![root];
     while let Some(parent) = parents.pop() {
         let children = children_of(store, &parent, false).await?;
-        let cancellations = apply_all(store, &children, cancel_one, Guess::Nothing).await?;
+        let cancellations = cancel_all(store, &children).await?;
         for ((child, _), cancellation) in children.into_iter().zip(cancellations) {
             if cancellation.has_children {
                 parents.push(child);

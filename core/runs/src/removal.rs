@@ -1,21 +1,27 @@
 //! The deletion of runs.
 //!
-//! No unfinished run is deleted. A run goes only after its descendants, so each child has its parent, and a
-//! new run with the same ID meets no old child.
+//! An unfinished run is deleted only after its cancellation, and only on request: a full quota may have no room for its
+//! end. A run goes only after its descendants, so each child has its parent, and a new run with the same ID meets no old
+//! child.
 
 use types::{ErrorCode, Problem};
 
 use crate::Store;
 use crate::batches::{Guess, after_effects, apply_each};
 use crate::draft::{Draft, Planned};
+use crate::ends::{End, finish};
 use crate::inspect::children_of;
 use crate::keys::{Part, RunKeys};
 use crate::limits::check_function;
+use crate::queue::stop_timer;
+
+/// The bound of an operator's deletion, which needs no end of a cancelled run.
+const ON_REQUEST: u64 = u64::MAX;
 
 /// The conditions of a deletion.
 #[derive(Clone, Copy)]
 pub(crate) struct Terms {
-    /// The time before which the run must have ended.
+    /// The time before which the run must have ended, or [`ON_REQUEST`].
     pub ended_before_ms: u64,
     /// Number of the run's children that are known to be deleted.
     pub cleared: u32,
@@ -32,19 +38,19 @@ pub(crate) enum Removal {
     Kept(String),
 }
 
-/// Deletes an ended run with its descendants. Returns whether it existed.
+/// Deletes an ended or cancelled run with its descendants. Returns whether it existed. No further undo step runs.
 ///
 /// # Errors
-/// `CONFLICT` if any of these runs is unfinished.
+/// `CONFLICT` if any of these runs is unfinished and not cancelled.
 pub async fn delete<S: Store>(store: &S, function: &str, id: &str) -> Result<bool, Problem> {
     check_function(function)?;
     let mut deleted = 0;
-    let kept = delete_tree(store, RunKeys::of(function, id), u64::MAX, &mut deleted).await;
+    let kept = delete_tree(store, RunKeys::of(function, id), ON_REQUEST, &mut deleted).await;
     let problem = match kept {
         Ok(None) => return Ok(deleted > 0),
         Ok(Some(id)) => Problem::not_applied(
             ErrorCode::Conflict,
-            format!("the run {id:?}, or one of its children, has not ended"),
+            format!("the run {id:?} has not ended"),
             "cancel that run, and wait for its end",
         ),
         Err(problem) => problem,
@@ -104,17 +110,29 @@ async fn walk<S: Store>(
 }
 
 pub(crate) fn remove(draft: &mut Draft<'_>, keys: &RunKeys, terms: &Terms) -> Planned<Removal> {
-    let Some(run) = draft.run(keys)? else { return Ok(Removal::Absent) };
+    let Some(mut run) = draft.run(keys)? else { return Ok(Removal::Absent) };
     let header = &run.header;
-    let has_open_child =
-        header.children > 0 && draft.number(&keys.part(Part::Ended))? < i64::from(header.children);
-    if !header.state.has_ended() || header.ended_ms >= terms.ended_before_ms || has_open_child {
+    let has_ended = header.state.has_ended();
+    let may_go = if terms.ended_before_ms == ON_REQUEST {
+        has_ended || header.is_cancelled
+    } else {
+        // The counter saves each sweep the walk to an unfinished child.
+        let has_open_child =
+            header.children > 0 && draft.number(&keys.part(Part::Ended))? < i64::from(header.children);
+        has_ended && header.ended_ms < terms.ended_before_ms && !has_open_child
+    };
+    if !may_go {
         return Ok(Removal::Kept(header.name.id.clone()));
     }
     if header.children > terms.cleared {
         return Ok(Removal::HasChildren(header.children));
     }
     if !terms.is_trial {
+        if !has_ended {
+            // A parent must learn of the end. That report is smaller than the keys of the child.
+            finish(draft, &mut run, End::Unwound)?;
+            stop_timer(draft, &mut run);
+        }
         draft.remove(run)?;
     }
     Ok(Removal::Deleted)

@@ -45,7 +45,7 @@ fn lists_filter_by_state_and_key() {
 }
 
 #[test]
-fn only_runs_that_have_ended_are_deleted() {
+fn a_waiting_run_outlasts_deletions_and_the_retention() {
     let world = World::new();
     world.start("order", "waits");
     world.leave(&world.begin("order").0, with(step(StepKind::Wait, "address")));
@@ -65,6 +65,33 @@ fn only_runs_that_have_ended_are_deleted() {
     assert!(world.signal("waits", "address", "1"));
     assert_eq!(recorded(&world.begin("order").1, "address").state, StepState::Completed);
     assert!(world.start("order", "ends"));
+}
+
+#[test]
+fn unfinished_runs_are_cancelled_and_deleted_under_a_full_quota() {
+    let world = World::new();
+    world.start("order", "sleeps");
+    world.leave(&world.begin("order").0, delayed(StepKind::Sleep, "nap", HOUR_MS));
+    world.start("order", "parent");
+    let (parent, _) = world.begin("order");
+    for name in ["a", "b"] {
+        let child = runs::NewStep { function: Some("mail".to_owned()), ..step(StepKind::Child, name) };
+        world.commit(&parent, with(child));
+    }
+    world.start("order", "unstarted");
+    world.quota_bytes.set(Some(1));
+
+    assert!(done(runs::cancel(&world, "mail", "parent~order~a")).unwrap().0);
+    assert!(done(runs::delete(&world, "mail", "parent~order~a")).unwrap());
+    assert_eq!(world.status("order", "parent").children_failed, 1, "the parent learns of the child's end");
+    for id in ["sleeps", "parent", "unstarted"] {
+        assert_eq!(code(done(runs::delete(&world, "order", id))), ErrorCode::Conflict);
+        assert!(done(runs::cancel(&world, "order", id)).unwrap().0);
+        assert_eq!(world.sweep("order"), Swept::default());
+        assert!(done(runs::delete(&world, "order", id)).unwrap());
+    }
+    assert_eq!((world.keys(), world.has_timer()), (0, false));
+    assert_eq!(code(world.send(&parent, parent.commit(returning("1")))), ErrorCode::Fenced);
 }
 
 #[test]

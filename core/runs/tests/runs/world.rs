@@ -34,6 +34,7 @@ pub struct World {
     pub lag_ms: Cell<u64>,
     /// The functions and the final states of the runs that have ended.
     pub ends: RefCell<Vec<(String, State)>>,
+    pub quota_bytes: Cell<Option<u64>>,
     interference: RefCell<Option<Interference>>,
 }
 
@@ -113,6 +114,7 @@ impl World {
             entries: Cell::new(0),
             lag_ms: Cell::new(0),
             ends: RefCell::default(),
+            quota_bytes: Cell::new(None),
             interference: RefCell::new(None),
         }
     }
@@ -120,7 +122,12 @@ impl World {
     pub fn apply(&self, command: &Command) -> Outcome {
         self.entries.set(self.entries.get() + 1);
         let position = LogPosition { index: self.entries.get(), term: 1 };
-        let terms = Terms { now: Some(self.now.get()), stream_rules: RuleSet::Sixth, ..Terms::default() };
+        let terms = Terms {
+            now: Some(self.now.get()),
+            quota_bytes: self.quota_bytes.get(),
+            stream_rules: RuleSet::Sixth,
+            ..Terms::default()
+        };
         let entry = encode_entry(&terms, command);
         let effect = keyspace::apply(&mut *self.store.borrow_mut(), GROUP, position, &entry).unwrap();
         let Some(Effect::Done { outcome, .. }) = effect else { panic!("{effect:?}") };

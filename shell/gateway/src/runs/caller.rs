@@ -73,7 +73,7 @@ impl RunCaller<'_> {
     ) -> BoxFuture<'a, Result<FunctionHandle<'a>, Problem>> {
         Box::pin(async move {
             let store = self.store(right.needs(self.keyspace, name)).await?;
-            let store = if right == Right::Work { store.for_worker() } else { store };
+            let store = if matches!(right, Right::Work | Right::Mend) { store.with_margins() } else { store };
             Ok(FunctionHandle::new(self.runs, store, name))
         })
     }

@@ -82,7 +82,8 @@ impl<'a> FunctionHandle<'a> {
 
     /// Cancels a run. Returns whether that has changed it, and its state.
     pub fn cancel(self, id: &'a str) -> BoxFuture<'a, CallResult<(bool, State)>> {
-        Box::pin(async move { self.finish(runs::cancel(&self.store, self.name, id).await).await })
+        let this = FunctionHandle { store: self.store.with_margins(), ..self };
+        Box::pin(async move { this.finish(runs::cancel(&this.store, this.name, id).await).await })
     }
 
     /// Resumes a run. Returns whether that has changed it, and its state.

@@ -69,7 +69,7 @@ impl NodeStore {
     }
 
     /// Lets the writes use the margins of consumers, so that a disk quota or a full disk stops starts and signals first.
-    pub(super) fn for_worker(mut self) -> NodeStore {
+    pub(super) fn with_margins(mut self) -> NodeStore {
         self.options.consumes = true;
         self
     }

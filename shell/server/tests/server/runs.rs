@@ -340,5 +340,8 @@ async fn a_disk_quota_refuses_starts_and_signals_while_a_worker_finishes_its_run
     let (job, _) = order.claim("first").await;
     order.finish(&job, json!({"sequence": 1, "end": true})).await;
     assert_eq!(order.state("first").await, "completed");
+    for route in ["resume", "cancel", "delete"] {
+        assert_eq!(order.refusal(route, json!({"id": "0"})).await, "200 success", "{route}");
+    }
     node.stop().await;
 }
