@@ -10,7 +10,7 @@ use crate::keys::{self, Part, RunKeys};
 use crate::limits::{self, check_count, check_function, check_size, invalid};
 use crate::queue::functions;
 use crate::records::{self, StepRecord};
-use crate::store::{Listing, page};
+use crate::store::{Listing, is_shard_stopped, page};
 use crate::{Counts, Details, Filter, Function, Results, State, Status, Step, Store};
 
 /// Size of the results at which a response is full, in bytes.
@@ -135,7 +135,7 @@ fn details(draft: &mut Draft<'_>, keys: &RunKeys, (): &()) -> Planned<Details> {
 /// Those of some runs that have ended, as far as their results fit into a response. It does not wait.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for too many IDs.
+/// `INVALID_ARGUMENT` for too many IDs. A stopped shard is an error only if the other shards have nothing to report.
 pub async fn results<S: Store>(store: &S, function: &str, ids: &[String]) -> Result<Results, Problem> {
     check_function(function)?;
     check_count("IDs", ids.len(), limits::RUNS_MAX)?;
@@ -143,10 +143,17 @@ pub async fn results<S: Store>(store: &S, function: &str, ids: &[String]) -> Res
     for id in ids {
         runs.push((RunKeys::of(function, id), ()));
     }
-    let found = summaries(store, &runs).await?;
-    let (mut all, mut bytes) = (Results::default(), 0);
+    let found = apply_each(store, &runs, summary, Guess::Nothing).await;
+    let (mut all, mut bytes, mut outage) = (Results::default(), 0, None);
     let (mut statuses, mut long) = (Vec::new(), Vec::new());
     for ((id, (keys, ())), summary) in ids.iter().zip(runs).zip(found) {
+        let summary = match summary {
+            Err(problem) if is_shard_stopped(store, &problem) => {
+                outage = Some(problem);
+                continue;
+            }
+            summary => summary?.flatten(),
+        };
         match summary {
             None => all.missing.push(id.clone()),
             Some((status, result, result_bytes)) if status.state.has_ended() && bytes < RESULTS_BYTES => {
@@ -168,7 +175,10 @@ pub async fn results<S: Store>(store: &S, function: &str, ids: &[String]) -> Res
             None => all.missing.push(status.id),
         }
     }
-    Ok(all)
+    match outage {
+        Some(problem) if all.runs.is_empty() && all.missing.is_empty() => Err(problem),
+        _ => Ok(all),
+    }
 }
 
 /// A page of a function's runs, and the `after` of the next page. A run that changes its state between two pages may

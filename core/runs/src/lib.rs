@@ -46,6 +46,6 @@ pub use queue::{QUEUE_PREFIX, declare, functions, queue_name};
 pub use removal::delete;
 pub use search::Search;
 pub use start::{start, start_in_txn};
-pub use store::Store;
+pub use store::{Store, is_shard_stopped};
 pub use sweep::sweep;
 pub use work::work;

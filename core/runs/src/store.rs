@@ -38,6 +38,12 @@ pub trait Store {
     fn write(&self, command: Command) -> impl Future<Output = Result<Outcome, Problem>>;
 }
 
+/// Whether an error may concern only some of the keyspace's shards. A node returns it at once for a shard that has had no
+/// leader for several elections.
+pub fn is_shard_stopped<S: Store>(store: &S, problem: &Problem) -> bool {
+    problem.code == ErrorCode::NoQuorum && store.sharding().shards > 1
+}
+
 /// Awaits several requests together. Unlike `join_all`, it needs no waker, which the simulator lacks.
 pub(crate) async fn join<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     let mut all = Vec::new();

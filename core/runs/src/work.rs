@@ -9,13 +9,15 @@ use crate::draft::{Draft, Planned};
 use crate::inspect::{steps_from, text_in};
 use crate::keys::{Part, RunKeys, hash_of};
 use crate::limits::{self, check_count, check_function, check_size};
-use crate::store::join;
+use crate::store::{is_shard_stopped, join};
 use crate::{Action, ClaimedRun, Operation, Reply, Store, Verdict, commits};
 
 /// Size of the inputs and steps at which a response is full, in bytes. The other operations are then sent again.
 const RESPONSE_BYTES: usize = 8 * 1024 * 1024;
 /// Most operations that read at once. Each can exceed the response's size by a page and an input.
 const READS_AT_ONCE: usize = 16;
+/// Wait of a wakeup whose operation needs a stopped shard, in milliseconds. Any job waits as long after an outage.
+const STOPPED_SNOOZE_MS: u64 = 5_000;
 
 /// Applies a worker's operations on the runs of a function. Each succeeds or fails alone, and is safe to repeat.
 ///
@@ -34,7 +36,7 @@ pub async fn work<S: Store>(
     }
     let settled = apply_each(store, &items, decide, Guess::Nothing).await;
 
-    let (mut replies, mut unfinished) = (Vec::new(), Vec::new());
+    let (mut replies, mut unfinished) = (Vec::<Result<Reply, Problem>>::new(), Vec::new());
     for ((keys, operation), settled) in items.into_iter().zip(settled) {
         let mut decision = match settled {
             Ok(decision) => decision.unwrap_or_else(|| Decision::of(Verdict::Conflict)),
@@ -72,6 +74,13 @@ pub async fn work<S: Store>(
         for (number, reply) in numbers.into_iter().zip(completed) {
             bytes += reply.as_ref().map_or(0, size_of_reply);
             replies[number] = reply.map_err(after_effects);
+        }
+    }
+    // A handler repeats a failed operation, so the runs of one stopped shard would soon occupy all handlers. The outcome
+    // may be unknown, as after a worker's crash: the next claim reads it, or fences the operation.
+    for reply in &mut replies {
+        if reply.as_ref().is_err_and(|problem| is_shard_stopped(store, problem)) {
+            *reply = Ok(Decision::of(Verdict::Snooze { delay_ms: STOPPED_SNOOZE_MS }).reply);
         }
     }
     Ok(replies)

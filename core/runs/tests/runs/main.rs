@@ -2,6 +2,7 @@
 
 mod children;
 mod lifetime;
+mod outages;
 mod steps;
 mod waits;
 mod world;

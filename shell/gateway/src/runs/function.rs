@@ -51,7 +51,15 @@ impl<'a> FunctionHandle<'a> {
                 // The subscription precedes the read, so that no end falls between them.
                 let may_wait = Instant::now() < until;
                 let subscription = may_wait.then(|| endings.subscribe(&self.store, self.name, ids)).flatten();
-                let results = runs::results(&self.store, self.name, ids).await?;
+                let results = match runs::results(&self.store, self.name, ids).await {
+                    // A run of another shard may still end.
+                    Err(problem)
+                        if may_wait && ids.len() > 1 && runs::is_shard_stopped(&self.store, &problem) =>
+                    {
+                        Results::default()
+                    }
+                    results => results?,
+                };
                 if !(may_wait && results.runs.is_empty() && results.missing.is_empty()) {
                     return self.finish(Ok(results)).await;
                 }

@@ -218,7 +218,8 @@ impl<'a> Worker<'a> {
     fn absorb(&mut self, mut execution: Execution, reply: Reply, times_us: &Times) {
         let (client, id) = (self.client, execution.id.clone());
         let mut records = Vec::new();
-        if reply.verdict != Verdict::Conflict {
+        // After a snooze, the outcome of a commit is unknown.
+        if !matches!(reply.verdict, Verdict::Conflict | Verdict::Snooze { .. }) {
             (records, execution.applied) = (execution.own_records(), execution.sequence);
         }
         records.extend(reply.steps);
