@@ -1,8 +1,8 @@
 //! The deletion of runs.
 //!
-//! An unfinished run is deleted only after its cancellation, and only on request: a full quota may have no room for its
-//! end. A run goes only after its descendants, so each child has its parent, and a new run with the same ID meets no old
-//! child.
+//! A run that has begun is never deleted before its end, since it may have steps to undo. One that was cancelled before it
+//! began is deleted on request, even if a full quota had no room for its end. A run goes only after its descendants, so
+//! each child has its parent, and a new run with the same ID meets no old child.
 
 use types::{ErrorCode, Problem};
 
@@ -13,9 +13,8 @@ use crate::ends::{End, finish};
 use crate::inspect::children_of;
 use crate::keys::{Part, RunKeys};
 use crate::limits::check_function;
-use crate::queue::stop_timer;
 
-/// The bound of an operator's deletion, which needs no end of a cancelled run.
+/// The bound of an operator's deletion.
 const ON_REQUEST: u64 = u64::MAX;
 
 /// The conditions of a deletion.
@@ -38,10 +37,10 @@ pub(crate) enum Removal {
     Kept(String),
 }
 
-/// Deletes an ended or cancelled run with its descendants. Returns whether it existed. No further undo step runs.
+/// Deletes an ended run with its descendants. Returns whether it existed.
 ///
 /// # Errors
-/// `CONFLICT` if any of these runs is unfinished and not cancelled.
+/// `CONFLICT` if any of these runs is unfinished.
 pub async fn delete<S: Store>(store: &S, function: &str, id: &str) -> Result<bool, Problem> {
     check_function(function)?;
     let mut deleted = 0;
@@ -114,7 +113,7 @@ pub(crate) fn remove(draft: &mut Draft<'_>, keys: &RunKeys, terms: &Terms) -> Pl
     let header = &run.header;
     let has_ended = header.state.has_ended();
     let may_go = if terms.ended_before_ms == ON_REQUEST {
-        has_ended || header.is_cancelled
+        has_ended || header.is_cancelled && header.version.is_none()
     } else {
         // The counter saves each sweep the walk to an unfinished child.
         let has_open_child =
@@ -131,7 +130,6 @@ pub(crate) fn remove(draft: &mut Draft<'_>, keys: &RunKeys, terms: &Terms) -> Pl
         if !has_ended {
             // A parent must learn of the end. That report is smaller than the keys of the child.
             finish(draft, &mut run, End::Unwound)?;
-            stop_timer(draft, &mut run);
         }
         draft.remove(run)?;
     }

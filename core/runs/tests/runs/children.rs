@@ -138,6 +138,7 @@ fn a_cancellation_reaches_all_descendants() {
     assert_eq!(world.status("order", "1").children, 2, "a cancelled run starts no child");
 
     world.leave(&parent, ending(raising("cancelled", None)));
+    assert_eq!(code(done(runs::delete(&world, "order", "1"))), ErrorCode::Conflict);
     world.leave(&jobs[1], ending(raising("cancelled", None)));
     assert!(done(runs::delete(&world, "order", "1")).unwrap());
     assert_eq!(world.keys(), 0);

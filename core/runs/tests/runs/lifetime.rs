@@ -68,7 +68,7 @@ fn a_waiting_run_outlasts_deletions_and_the_retention() {
 }
 
 #[test]
-fn unfinished_runs_are_cancelled_and_deleted_under_a_full_quota() {
+fn under_a_full_quota_runs_are_cancelled_and_unstarted_ones_deleted() {
     let world = World::new();
     world.start("order", "sleeps");
     world.leave(&world.begin("order").0, delayed(StepKind::Sleep, "nap", HOUR_MS));
@@ -87,11 +87,16 @@ fn unfinished_runs_are_cancelled_and_deleted_under_a_full_quota() {
     for id in ["sleeps", "parent", "unstarted"] {
         assert_eq!(code(done(runs::delete(&world, "order", id))), ErrorCode::Conflict);
         assert!(done(runs::cancel(&world, "order", id)).unwrap().0);
-        assert_eq!(world.sweep("order"), Swept::default());
-        assert!(done(runs::delete(&world, "order", id)).unwrap());
     }
-    assert_eq!((world.keys(), world.has_timer()), (0, false));
-    assert_eq!(code(world.send(&parent, parent.commit(returning("1")))), ErrorCode::Fenced);
+    assert_eq!(world.sweep("order"), Swept::default());
+    assert!(done(runs::delete(&world, "order", "unstarted")).unwrap());
+    for begun in ["sleeps", "parent"] {
+        assert_eq!(
+            code(done(runs::delete(&world, "order", begun))),
+            ErrorCode::Conflict,
+            "it may have undos"
+        );
+    }
 }
 
 #[test]

@@ -98,12 +98,12 @@ Examples:
 Mend the cause first, which `quorate runs show` names. The step gets new attempts, and the earlier
 steps do not run again. Exit code 4 if the run has undone steps, has completed, or was cancelled.")]
     Resume(NamedRun),
-    /// Delete an ended or cancelled run and its children, without its remaining undos.
+    /// Delete an ended run and its children, so that its ID can start a new run.
     #[command(after_help = "\
 Examples:
   quorate runs delete order 17
 
-Exit code 4 if the run or a child is unfinished and not cancelled. Ended runs are also deleted after
+Exit code 4 if the run or a child is unfinished: cancel it first. Ended runs are also deleted after
 the retention of the stream _runs.FUNCTION, which is 7 days by default.")]
     Delete(NamedRun),
 }

@@ -149,7 +149,7 @@ pub(super) fn routes() -> Vec<Route> {
         path,
         delete,
         "deleteRun",
-        "Delete an ended or cancelled run and its descendants",
+        "Delete an ended run and its descendants",
     )));
 
     let path = "/v1/keyspaces/{keyspace}/functions/{function}/advance";
