@@ -98,9 +98,10 @@ fn anchored(text: &str) -> impl Iterator<Item = (&str, &str)> {
     links.filter(|link| !link.contains("://")).filter_map(|link| link.split_once('#'))
 }
 
-/// Returns the targets of relative Markdown links, without fragments.
+/// Returns the targets of relative Markdown links, without fragments. A call such as `f[T](x)` in a block of code is
+/// no link.
 pub fn links(text: &str) -> impl Iterator<Item = &str> {
-    text.split("](").skip(1).filter_map(|rest| {
+    text.split("```").step_by(2).flat_map(|prose| prose.split("](").skip(1)).filter_map(|rest| {
         let target = rest.split([')', '#', ' ']).next().unwrap_or_default();
         let relative = !target.is_empty() && !target.contains("://") && !target.starts_with('/');
         relative.then_some(target)
