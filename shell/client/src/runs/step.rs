@@ -141,6 +141,8 @@ impl Run {
 
     pub(super) async fn undo(&self, undo: Undo) -> Result<String, RunError> {
         let Undo { name, body, retries } = undo;
+        // A call that was refused for using this reserved name must not prevent the undo.
+        self.execution.state().seen.remove(&name);
         self.call(&name, self.attempt(name.clone(), StepKind::Undo, body, retries)).await
     }
 
