@@ -126,6 +126,7 @@ function cancelBacklog(target, key) {
     ],
     command: () => command(target, 'cancel', key),
     async run() {
+      /** @type {{ stream: string, key_base64: string, after?: string }} */
       const json = { stream, key_base64: key };
       for (;;) {
         const { data } = await request('POST', urlOf(target, 'keys/cancel'), { json });
