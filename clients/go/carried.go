@@ -60,12 +60,11 @@ func (h *heldJob) carry(ctx context.Context, txn Txn) (answer *Transacted, openK
 	if len(r.body) > carriedBytesMax {
 		return nil, ""
 	}
-	h.unanswered.Add(1)
-	defer h.unanswered.Add(-1)
-	p := h.dispatcher.postTransaction(h.Job, &carriedTxn{r.body, key, r.header.Get(traceparentName)})
+	p := h.dispatcher.postTransaction(h, &carriedTxn{r.body, key, r.header.Get(traceparentName)})
 	if p == nil {
 		return nil, ""
 	}
+	defer h.unanswered.Add(-1)
 	select {
 	case <-p.done:
 	case <-ctx.Done():
@@ -85,11 +84,12 @@ func (h *heldJob) carry(ctx context.Context, txn Txn) (answer *Transacted, openK
 	return nil, key
 }
 
-// postTransaction returns nil if the transaction must go alone.
-func (d *dispatcher) postTransaction(job *Job, txn *carriedTxn) (p *parcel) {
+// postTransaction returns nil if the transaction must go alone. Otherwise it counts the transaction as unanswered.
+func (d *dispatcher) postTransaction(h *heldJob, txn *carriedTxn) (p *parcel) {
 	d.locked(func() {
 		if d.outbox.transactions < transactionsMax && time.Until(d.carriesFrom) <= 0 && d.sending.Err() == nil {
-			p = d.pack(jobResult{job: job, action: actionAck, txn: txn})
+			p = d.pack(jobResult{job: h.Job, action: actionAck, txn: txn})
+			h.unanswered.Add(1)
 			d.outbox.transactions++
 			d.enqueue(p)
 		}

@@ -400,12 +400,6 @@ func (d *dispatcher) enqueue(p *parcel) {
 	}
 }
 
-func (d *dispatcher) post(result jobResult) *parcel {
-	p := d.pack(result)
-	d.locked(func() { d.enqueue(p) })
-	return p
-}
-
 // postRenewal returns nil if the job has a result, which a renewal must not follow.
 func (d *dispatcher) postRenewal(job *Job) (p *parcel) {
 	d.locked(func() {

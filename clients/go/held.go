@@ -31,7 +31,8 @@ type heldJob struct {
 	endLease context.CancelFunc
 	// lapse is the cause of ctx if an outage has outlasted the lease. The job's token may still be valid.
 	lapse atomic.Pointer[Error]
-	// unanswered counts the results that end the attempt and have no answer yet.
+	// unanswered counts the results that end the attempt and have no answer yet. It rises under the dispatcher's mutex,
+	// as the result is queued. Otherwise the next take could overtake the result, and miss its change of the streams' order.
 	unanswered atomic.Int32
 	// unstarted releases a job that waits for a handler. It needs the dispatcher's mutex.
 	unstarted *time.Timer
@@ -50,11 +51,16 @@ func (d *dispatcher) hold(wire wireJob, takenAt time.Time) *heldJob {
 }
 
 func (h *heldJob) await(ctx context.Context, result jobResult) (jobEffect, error) {
+	var ends int32
 	if result.action != actionRenew {
-		h.unanswered.Add(1)
-		defer h.unanswered.Add(-1)
+		ends = 1
 	}
-	p := h.dispatcher.post(h.withBackoff(result))
+	p := h.dispatcher.pack(h.withBackoff(result))
+	h.dispatcher.locked(func() {
+		h.unanswered.Add(ends)
+		h.dispatcher.enqueue(p)
+	})
+	defer h.unanswered.Add(-ends)
 	select {
 	case <-p.done:
 		return p.effect, p.err
