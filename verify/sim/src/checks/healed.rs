@@ -24,6 +24,8 @@ use crate::{
 const LOOK_EVERY_US: u64 = 50 * MS;
 /// Longest pause of a client from the probes on. Slow clients would miss the deadlines of the stages by themselves.
 const FINALE_THINK_US_MAX: u64 = 40 * MS;
+/// The shortest distance between regions that a world can draw.
+const FINALE_DISTANCE_US_MAX: u64 = 2_000;
 
 /// Stage of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,14 @@ impl World {
     }
 
     pub(crate) fn on_converge(&mut self) -> Result<(), Violation> {
+        // The swarm's last audits send hundreds of requests in sequence. Their ways between the regions are no delay of
+        // the cluster, so these ways become short when half of the time is over.
+        if let Stage::Probing { by_us } = self.stage
+            && self.plan.swarm.is_some()
+            && self.now_us + self.plan.progress_us / 2 > by_us
+        {
+            self.network.limit_distance(FINALE_DISTANCE_US_MAX);
+        }
         let busy = self.clients.all_waiting().next().is_some()
             || !self.clients.tasks.is_empty()
             || self.clients.any_keyed()

@@ -235,6 +235,13 @@ impl Network {
         self.distance = Some((first, distance_us));
     }
 
+    /// Brings the distant region, if there is one, at least this near.
+    pub fn limit_distance(&mut self, distance_us_max: u64) {
+        if let Some((_, distance_us)) = &mut self.distance {
+            *distance_us = distance_us_max.min(*distance_us);
+        }
+    }
+
     /// Ends all faults: from now on every message arrives once, intact and soon.
     pub fn heal(&mut self) {
         self.blocked.clear();
