@@ -7,6 +7,7 @@ import { toast } from './ui.js';
 
 /** @typedef {import('./dom.js').Child} Child */
 /** @typedef {Record<string, string | number | boolean | null | undefined | string[]>} Options */
+/** @typedef {string | ReturnType<typeof noEffect>} Result */
 
 /**
  * A `quorate` command. Options that are empty or false are left out, and a list repeats its option.
@@ -24,11 +25,17 @@ export function cli(name, options, ...words) {
   return command(...name.split(' '), ...(hasDash ? [...flags, '--', ...words] : [...words, ...flags]));
 }
 
+/** The result of an action that found nothing to change. @param {string} reason */
+export const noEffect = (reason) => ({ text: `Nothing was changed: ${reason}.`, tone: 'info' });
+
+/** Reports an action's result. @param {Result} result */
+export const report = (result) => (typeof result === 'string' ? toast(result) : toast(result.text, result.tone));
+
 /**
  * Opens a dialog. With `name`, the action is destructive, and the user must type the name. `run` returns the
- * sentence that reports its result.
+ * sentence that reports its result, or `noEffect`.
  * @param {{title: string, action: string, name?: string, body?: Child, command: () => Child,
- *   run: (once: import('./once.js').Sender) => Promise<string>, after?: () => unknown}} spec
+ *   run: (once: import('./once.js').Sender) => Promise<Result>, after?: () => unknown}} spec
  */
 export async function act({ title, action, name, body, command: line, run, after }) {
   const shown = h('div', line());
@@ -36,7 +43,7 @@ export async function act({ title, action, name, body, command: line, run, after
   const all = { title, action, run, body: h('div.stack', { oninput: update }, body, shown) };
   const result = await (name === undefined ? dialog(all) : confirmName({ ...all, name }));
   if (result === undefined) return;
-  toast(result, 'ok');
+  report(result);
   await after?.();
 }
 

@@ -20,6 +20,10 @@ const CREDENTIAL = 'quorate.credential';
 const PATIENCE_MS = 8000;
 /** Time for which a node tries to confirm the users with a majority. */
 const PROOF_MS = 10_000;
+/** Wait before a failed read or stream is tried again. */
+const RETRY_MS = 2000;
+/** An event stream has a heartbeat every 5 s. It counts as broken after this time without a byte. */
+const SILENCE_MS = 12_000;
 
 export const isLab = document.documentElement.hasAttribute('data-lab');
 
@@ -45,6 +49,15 @@ export class Problem extends Error {
 export const isAbort = (error) => error instanceof DOMException && error.name === 'AbortError';
 /** @param {unknown} error */
 export const isUnreachable = (error) => error instanceof Problem && error.code === 'UNREACHABLE';
+/** Whether the same read may succeed later. @param {unknown} error */
+const isTransient = (error) =>
+  isUnreachable(error) || (error instanceof Problem && [429, 503, 504].includes(error.status));
+
+const rereads = new EventTarget();
+/** Runs every poll of the page at once, since there is a sign that its content is outdated. */
+export const reread = () => rereads.dispatchEvent(new Event('reread'));
+addEventListener('online', reread);
+document.addEventListener('visibilitychange', reread);
 
 /** @param {string | number | boolean | Uint8Array} part */
 const encode = (part) =>
@@ -71,6 +84,7 @@ function setLost(lost) {
   if (connection.lost === lost) return;
   connection.lost = lost;
   connection.onchange();
+  if (!lost) reread();
 }
 
 /** @param {unknown} error @param {string} method */
@@ -134,25 +148,29 @@ export async function request(method, target, options = {}) {
 /** @param {string} target @param {Query} [query] @param {AbortSignal} [signal] @returns {Promise<any>} */
 export const get = async (target, query, signal) => (await request('GET', target, { query, signal })).data;
 
+/** @typedef {(event: {event: string, id: string, data: any}) => unknown} Listener */
+
 /**
  * Reads server-sent events until the stream ends. `EventSource` cannot send a credential.
- * @param {string} target @param {Options} options
- * @param {(event: {event: string, id: string, data: any}) => unknown} listener
+ * @param {string} target @param {Options} options @param {Listener} listener
  */
 export async function events(target, options, listener) {
   const done = new AbortController();
   const signal = AbortSignal.any([options.signal ?? pageSignal(), done.signal]);
-  /** @param {unknown} error @returns {never} */
-  const fail = (error) => {
-    throw failure(error, 'GET');
+  let timer = 0;
+  /** A cut network closes no connection. @template T @param {Promise<T>} step */
+  const patiently = (step) => {
+    clearTimeout(timer);
+    timer = setTimeout(() => done.abort(new DOMException('the stream is silent', 'TimeoutError')), SILENCE_MS);
+    return step.catch((error) => Promise.reject(failure(signal.aborted ? signal.reason : error, 'GET')));
   };
-  const headers = { ...options.headers, Accept: 'text/event-stream' };
-  const response = await send('GET', target, { ...options, headers }, signal).catch(fail);
-  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = '';
   try {
+    const headers = { ...options.headers, Accept: 'text/event-stream' };
+    const response = await patiently(send('GET', target, { ...options, headers }, signal));
+    const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+    let rest = '';
     while (reader) {
-      const chunk = await reader.read().catch(fail);
+      const chunk = await patiently(reader.read());
       if (chunk.done) return;
       const blocks = (rest + chunk.value).split('\n\n');
       rest = blocks.pop() ?? '';
@@ -164,13 +182,38 @@ export async function events(target, options, listener) {
       }
     }
   } finally {
+    clearTimeout(timer);
     done.abort();
   }
 }
 
 /**
- * Runs `task` now, and `ms` after each run while the tab is visible (never if `ms` is 0). Runs do not overlap.
- * A denial ends the repetition. Returns a function that requests a run at once.
+ * Follows an event stream until `signal` aborts. After a break, it connects again and continues behind the last event.
+ * It rejects with an error that a new attempt cannot mend.
+ * @param {AbortSignal} signal @param {string} target @param {Query} query @param {Listener} listener
+ * @param {(sinceMs: number) => void} onBreak Called for each failed attempt, with the time of the last event.
+ */
+export async function subscribe(signal, target, query, listener, onBreak) {
+  let [after, heardAt] = [query.after, Date.now()];
+  while (!signal.aborted) {
+    try {
+      await events(target, { query: { ...query, after }, signal }, (event) => {
+        [after, heardAt] = [event.id || after, Date.now()];
+        listener(event);
+      });
+    } catch (error) {
+      if (signal.aborted) return;
+      if (!isTransient(error)) throw error;
+    }
+    onBreak(heardAt);
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+  }
+}
+
+/**
+ * Runs `task` now, at each `reread`, and `ms` after each run, but only while the tab is visible. If `ms` is 0, only a
+ * transient failure is repeated. Runs do not overlap. A denial ends the repetition. Returns a function that requests a
+ * run at once.
  * @param {AbortSignal} signal @param {number} ms @param {() => unknown} task
  * @param {(error: unknown) => void} [onError]
  */
@@ -178,10 +221,12 @@ export function poll(signal, ms, task, onError) {
   let timer = 0;
   let last = Promise.resolve();
   let isQueued = false;
+  const refreshVisible = () => document.hidden || refresh();
   const run = async () => {
     isQueued = false;
     clearTimeout(timer);
     if (signal.aborted) return;
+    let waitMs = ms;
     try {
       await task();
     } catch (error) {
@@ -190,15 +235,16 @@ export function poll(signal, ms, task, onError) {
       if (!isAbort(error) && !(error instanceof Problem)) reportError(error);
       // Repeated denials would fill the audit log.
       if (error instanceof Problem && [401, 403].includes(error.status)) return;
+      if (isTransient(error)) waitMs ||= RETRY_MS;
     }
-    if (ms) timer = setTimeout(() => document.hidden || refresh(), ms);
+    if (waitMs) timer = setTimeout(refreshVisible, waitMs);
   };
   const refresh = () => {
     if (!isQueued) last = last.then(run);
     isQueued = true;
     return last;
   };
-  if (ms) document.addEventListener('visibilitychange', () => document.hidden || refresh(), { signal });
+  rereads.addEventListener('reread', refreshVisible, { signal });
   refresh();
   return refresh;
 }
@@ -223,7 +269,8 @@ export function whoami() {
 export const hasCredential = () => sessionStorage.getItem(CREDENTIAL) !== null;
 
 /**
- * Checks a password, or a token without a user, and keeps it for this tab.
+ * Checks a password, or a token without a user, and keeps it for this tab. A success loads the document anew, so the
+ * promise never resolves.
  * @param {string} user @param {string} secret
  */
 export async function logIn(user, secret) {
@@ -232,6 +279,7 @@ export async function logIn(user, secret) {
   await request('GET', '/v1/keyspaces', { query: { read: 'eventual' }, headers: { Authorization: credential } });
   sessionStorage.setItem(CREDENTIAL, credential);
   location.reload();
+  await new Promise(() => {});
 }
 
 export function logOut() {

@@ -1,5 +1,5 @@
 // Modal dialogs.
-import { logIn } from './api.js';
+import { logIn, reread } from './api.js';
 import { h, render } from './dom.js';
 import { problemView } from './explain.js';
 import { onceSender } from './once.js';
@@ -32,6 +32,9 @@ export function dialog({ title, body, action = 'Save', danger, wide, ready = () 
         el.close();
       } catch (error) {
         render(failure, problemView(error));
+        failure.scrollIntoView({ block: 'nearest' });
+        // A refusal often means that the page behind the dialog is outdated.
+        reread();
       }
       submit.ariaBusy = null;
     };
@@ -65,6 +68,7 @@ export function confirmName({ name, body, action = 'Delete', ...rest }) {
 }
 
 export function loginDialog() {
+  if (document.querySelector('dialog[open] [autocomplete=username]')) return;
   const user = h('input', { autocomplete: 'username', autocapitalize: 'none' });
   const secret = h('input', { type: 'password', autocomplete: 'current-password', required: true });
   const body = [

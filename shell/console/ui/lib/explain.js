@@ -54,18 +54,23 @@ export const withCode = (text) => text.split('`').map((part, index) => (index % 
 /** @param {string} line A complete command. */
 export const commandLine = (line) => h('div.command', h('code', line), copyButton(line, 'Copy the command'));
 
+/** @type {Record<string, string>} */
+const TITLES = { PERMISSION_DENIED: 'A permission is missing', UNAUTHENTICATED: 'Log in to continue' };
+
 /** @param {unknown} error */
 export function problemView(error) {
   if (!(error instanceof Problem)) return notice('bad', error instanceof Error ? error.message : String(error));
   const isDenied = error.code === 'PERMISSION_DENIED';
   const needsLogin = error.code === 'UNAUTHENTICATED';
-  const title = isDenied ? 'A permission is missing' : needsLogin ? 'Log in to continue' : error.body.title;
+  // Many different refusals have the code CONFLICT, and only the detail names the reason.
+  const isConflict = error.code === 'CONFLICT';
+  const title = isConflict ? error.detail : (TITLES[error.code] ?? error.body.title);
   // Text after a quotation mark may be a user's text, so it is never offered as a command.
   const [, step = error.nextStep, line] = /^([^"]*?): (quorate .*)$/s.exec(error.nextStep) ?? [];
   const view = notice(
     isDenied || needsLogin ? 'warn' : 'bad',
     [capital(title || 'the request failed'), ' ', h('code.small', error.code)],
-    h('p', sentence(error.detail)),
+    !isConflict && h('p', sentence(error.detail)),
     error.applied === 'unknown' && h('p', 'The change may have been applied.'),
     error.applied === 'applied' && h('p', 'The change was applied.'),
     step && h('p.muted', withCode(line ? `${capital(step)}:` : sentence(step))),

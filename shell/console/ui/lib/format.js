@@ -15,6 +15,11 @@ const scaled = (step, units) =>
   });
 
 export const count = known((n) => n.toLocaleString('en-US'));
+
+/** The digits of a whole number, typed plainly or as `count` shows it. Other text gives null. @param {string} text */
+export const parseCount = (text) =>
+  /^(\d+|[1-9]\d{0,2}(,\d{3})+)$/.test(text.trim()) ? text.trim().replaceAll(',', '') : null;
+
 export const compact = scaled(1000, ['', 'k', 'M', 'G', 'T']);
 export const bytes = scaled(1024, [' B', ' KiB', ' MiB', ' GiB', ' TiB']);
 

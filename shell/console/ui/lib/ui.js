@@ -1,12 +1,17 @@
 // Components that all pages share.
-import { get, isAbort, isUnreachable, Problem, poll } from './api.js';
-import { h, icon, render } from './dom.js';
+import { get, isAbort, isUnreachable, Problem, poll, reread } from './api.js';
+import { h, icon, render, slot } from './dom.js';
 import { problemView } from './explain.js';
-import { count, sentence } from './format.js';
+import { count, sentence, time } from './format.js';
 import { go, route } from './router.js';
 
 /** @typedef {import('./dom.js').Child} Child */
 /** @typedef {'ok' | 'warn' | 'bad' | 'info' | ''} Tone */
+
+/** A read that takes longer than this marks the shown content as stale. */
+const LATE_MS = 3000;
+/** The height of a result that the user must see to notice it. */
+const REVEALED_PX = 200;
 
 /** Each tone has its own shape, so that colour is never the only sign. @param {string} tone */
 export const toneIcon = (tone) => tone && icon({ ok: 'check', bad: 'cross' }[tone] ?? tone);
@@ -53,7 +58,7 @@ export function toast(text, tone = 'ok') {
   setTimeout(() => el.remove(), tone === 'ok' ? 3000 : 9000);
 }
 
-/** Runs a user's action, and reports its failure. @param {() => unknown} action */
+/** Runs a user's action. A failure is reported, and the page is read again. @param {() => unknown} action */
 export async function attempt(action) {
   try {
     await action();
@@ -62,6 +67,7 @@ export async function attempt(action) {
       const doubt = error.applied === 'unknown' ? 'The change may have been applied. ' : '';
       toast(`${sentence(error.detail)} ${doubt}${sentence(error.nextStep)}`, 'bad');
     } else if (!isAbort(error)) toast(error instanceof Error ? error.message : String(error), 'bad');
+    reread();
   }
 }
 
@@ -194,23 +200,45 @@ export function pager(onchange) {
   };
 }
 
+/** Says that the content below it is no longer current. @param {number} sinceMs */
+export const staleNote = (sinceMs) => slot('p.stale.small', icon('clock'), ` Not updated since ${time(sinceMs)}`);
+
+/** Dates content that is read only on request. @param {() => unknown} refresh */
+export const snapshotNote = (refresh) =>
+  h('div.row.muted.small', `Read at ${time(Date.now())}`, button('Read again', refresh, { kind: 'quiet' }));
+
 /**
- * Keeps `el` filled with the result of `load`, or with its problem. The last content stays while the node is lost.
+ * Keeps `el` filled with the result of `load`, or with its problem. While a read is late or gets no response, the last
+ * content stays, under a note that says since when.
  * @param {AbortSignal} signal @param {Element} el @param {number} ms @param {() => Child | Promise<Child>} load
  */
 export function live(signal, el, ms, load) {
-  let hasContent = false;
+  /** The note for the shown content, if there is content. @type {Element | null} */
+  let note = null;
+  const markStale = () => note && el.firstChild && el.prepend(note);
   if (!el.firstChild) render(el, h('p.loading', 'Loading…'));
   const show = async () => {
-    const content = await load();
-    if (!signal.aborted) render(el, content);
-    hasContent = true;
+    const timer = setTimeout(() => signal.aborted || markStale(), LATE_MS);
+    try {
+      const content = await load();
+      if (!signal.aborted) render(el, content);
+      note = staleNote(Date.now());
+    } finally {
+      clearTimeout(timer);
+    }
   };
   return poll(signal, ms, show, (error) => {
-    if (hasContent && isUnreachable(error)) return;
-    hasContent = false;
+    if (note && isUnreachable(error)) return markStale();
+    note = null;
     render(el, problemView(error));
   });
+}
+
+/** Scrolls the start of `el` into the window, unless it is there already. @param {Element} el */
+export function reveal(el) {
+  const { top, height } = el.getBoundingClientRect();
+  if (top < 0 || top + Math.min(height, REVEALED_PX) > innerHeight) el.scrollIntoView({ block: 'nearest' });
+  if (el.getBoundingClientRect().top < 0) el.scrollIntoView({ block: 'start' });
 }
 
 /**
