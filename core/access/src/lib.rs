@@ -1,4 +1,4 @@
-//! Users, roles and permissions for all client APIs. See `docs/internals/access.md`.
+//! Users, roles and permissions for all client APIs. See `core/access/README.md`.
 //!
 //! A [`Record`] is the stored value, and [`Record::apply`] decides who may change it. A [`Policy`] is a compiled
 //! record, which gives each credential its [`Rights`]. [`Freshness`] decides how long a node may use a policy.

@@ -1,7 +1,7 @@
 //! The format of backup files: sections of records, each with its checksum, and one checksum over all.
 //!
 //! Every later release reads the files of this release. Fields and kinds of sections are only ever added; a change
-//! that a reader must know of raises [`FORMAT`]. The bytes are in `docs/internals/backup-format.md`.
+//! that a reader must know of raises [`FORMAT`]. The bytes are in `core/backup/FORMAT.md`.
 //!
 //! Nothing here reads a file or a socket. [`Sections`] turns bytes into whole, checked sections. [`Contents`]
 //! checks the order of the sections and adds up their totals. Neither allocates more than a small multiple of one

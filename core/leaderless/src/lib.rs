@@ -28,7 +28,7 @@
 //! - **A replica that missed changes which no peer still buffers** compares digests with another replica, and fetches
 //!   the values that differ. A lost disk is filled the same way.
 //!
-//! `docs/internals/leaderless.md` says what could go wrong with each, and what it costs.
+//! `core/leaderless/README.md` says what could go wrong with each, and what it costs.
 //!
 //! Not promised:
 //!

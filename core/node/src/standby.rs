@@ -1,4 +1,4 @@
-//! The lag of the standby side (`docs/internals/standby.md`).
+//! The lag of the standby side (`core/node/PLACEMENT.md`).
 //!
 //! Once a second, the leader of the meta group takes a [cut](crate::cuts::standby) of each Raft keyspace. It records the
 //! cuts that the standby side has stored. Once that side has the record too, the leader states their time.

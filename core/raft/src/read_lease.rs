@@ -3,7 +3,7 @@
 //! Guarantee G-READ-LEASE: when [`crate::RaftGroup::read_by_lease`] returns an index, no node led a later term at
 //! the requested moment, provided that the monotonic clocks of two nodes differ in speed by no more than one part
 //! in [`READ_LEASE_DRIFT`]. So everything that was acknowledged by then is at or below the index. The whole
-//! argument is in `docs/internals/read-leases.md`.
+//! argument is in `core/raft/README.md`.
 //!
 //! - A voter does not vote, nor campaign, for `vote_refusal_ms` of its own clock since it last heard from a leader
 //!   of its term, and since it started: it may have responded to a leader just before it stopped. This module

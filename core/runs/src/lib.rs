@@ -1,4 +1,4 @@
-//! Durable functions. `docs/internals/runs.md` has the method and the formats.
+//! Durable functions. `core/runs/README.md` has the method and the formats.
 //!
 //! A run is a set of hidden keys with one tag, and a wakeup is a job in its function's queue. Each operation reads the
 //! run's keys, decides without I/O, and writes one transaction that compares the run's header. The crate uses no

@@ -97,7 +97,7 @@ pub struct CarriedRow<'a> {
 }
 
 /// Returns the share of one live row in [`GroupState::state_hash`]: `xxh3_128` of a canonical encoding of the row.
-/// `docs/internals/state-hash.md` fixes the encoding; replicas of different versions would disagree if it changed.
+/// `core/node/src/raft/README.md` fixes the encoding; replicas of different versions would disagree if it changed.
 pub fn row_hash(key: &[u8], meta: &RowMeta) -> u128 {
     /// Longest encoding that is built on the stack, in bytes.
     const SHORT_BYTES: usize = 128;
@@ -136,7 +136,7 @@ pub struct GroupState {
     pub applied_term: u64,
     /// Revision of the last change; 0 before the first.
     pub revision: u64,
-    /// Wrapping sum of the hashes of all live rows (see `docs/internals/state-hash.md`), those with a
+    /// Wrapping sum of the hashes of all live rows (see `core/node/src/raft/README.md`), those with a
     /// reserved key included.
     pub state_hash: u128,
     /// Number of live keys, without reserved ones.

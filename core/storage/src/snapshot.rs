@@ -1,7 +1,7 @@
 //! Snapshots: one group's rows as a sequence of independent, checksummed pieces. The sender reads them from its
 //! last checkpoint, the receiver checks every piece before it uses any of it.
 //!
-//! The layout is in `docs/internals/state-format.md`. A piece is bounded by one row more than
+//! The layout is in `core/storage/STORE.md`. A piece is bounded by one row more than
 //! [`types::limits::SNAPSHOT_CHUNK_BYTES`]; neither side holds more than one piece in memory.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};

@@ -1,4 +1,4 @@
-//! Counts of the store's work on this thread, for the table of costs (`docs/internals/cost.md`).
+//! Counts of the store's work on this thread, for the table of costs (`verify/cost/README.md`).
 //!
 //! Like [marks](types::marks), the counts exist only with debug assertions, and the core never reads them.
 

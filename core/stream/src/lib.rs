@@ -1,4 +1,4 @@
-//! Ordered streams in a Raft group. `docs/internals/streams.md` has the method and the formats.
+//! Ordered streams in a Raft group. `core/stream/README.md` has the method and the formats.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");

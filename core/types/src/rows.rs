@@ -1,7 +1,7 @@
 //! The letters that begin the keys of a group's own rows, with one enum for each place.
 //!
 //! Letters are stored, so they never change. The compiler rejects a letter that a place uses twice, and a kind of row
-//! that `backup::inventory` lacks. The layouts of the rows are in `docs/internals/state-format.md`.
+//! that `backup::inventory` lacks. The layouts of the rows are in `core/storage/STORE.md`.
 
 use crate::limits::RESERVED_KEY_PREFIX;
 

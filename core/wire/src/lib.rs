@@ -5,7 +5,7 @@
 //! before that length was checked against a stated limit. A frame that was damaged on the way is rejected by its
 //! checksum before any of it is interpreted.
 //!
-//! Layouts and the rules for new versions: `docs/internals/wire-format.md`.
+//! Layouts and the rules for new versions: `core/wire/FORMAT.md`.
 
 pub mod decoder;
 pub mod features;

@@ -1,4 +1,4 @@
-//! Repositories of incremental backups, in a directory or in S3. See `docs/internals/repository-format.md`.
+//! Repositories of incremental backups, in a directory or in S3. See `shell/repository/FORMAT.md`.
 //!
 //! A backup consists of *pieces*, which are runs of encoded sections, and of one *manifest*, which is written last.
 //! Later backups refer to the pieces of a closed segment instead of storing the segment again.

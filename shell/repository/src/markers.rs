@@ -1,4 +1,4 @@
-//! Markers of running backups and prunes. `docs/internals/repository-format.md` has the protocol and its proof.
+//! Markers of running backups and prunes. `shell/repository/FORMAT.md` has the protocol and its proof.
 //!
 //! A marker is an empty object whose name says who wrote it. Its owner writes it once and never again, so a marker that
 //! still exists was not taken for dead.

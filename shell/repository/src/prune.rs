@@ -1,6 +1,6 @@
 //! Removing old backups, and deleting the pieces that no backup uses.
 //!
-//! The order of the steps keeps concurrent backups whole; `docs/internals/repository-format.md` has the proof.
+//! The order of the steps keeps concurrent backups whole; `shell/repository/FORMAT.md` has the proof.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Counts the work of each kind of operation on three nodes. See `docs/internals/cost.md`.
+//! Counts the work of each kind of operation on three nodes. See `verify/cost/README.md`.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
@@ -52,7 +52,7 @@ fn check(table: &Table, file: &str, fits: fn(u64, u64) -> bool) -> Result<(), St
     match table.differences(&fs::read_to_string(&path).map_err(failed)?, fits).as_slice() {
         [] => Ok(()),
         lines => Err(format!(
-            "{}\nIf the change is needed, rewrite {file} as docs/internals/cost.md describes, and give the reason in the commit.",
+            "{}\nIf the change is needed, rewrite {file} as verify/cost/README.md describes, and give the reason in the commit.",
             lines.join("\n")
         )),
     }

@@ -3,7 +3,7 @@
 
 usage: access/revocation.py BINARY [--only PART...]
 
-The test has the needs of teams.py. docs/internals/end-to-end-tests.md gives the reasons for its limits.
+The test has the needs of teams.py. verify/process/README.md gives the reasons for its limits.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""Reads the write-ahead log of a stopped node (docs/internals/log-format.md and command-format.md)."""
+"""Reads the write-ahead log of a stopped node (core/storage/LOG.md and core/keyspace/FORMAT.md)."""
 
 import struct
 from collections.abc import Iterator

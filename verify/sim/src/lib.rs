@@ -2,7 +2,7 @@
 //! under virtual time. Faults come from a seed. Invariants are checked after every step, and the clients' histories
 //! at the end. One seed always gives the same run, byte for byte.
 //!
-//! `docs/internals/simulation.md` describes the method, and the real and the simulated parts.
+//! `verify/sim/README.md` describes the method, and the real and the simulated parts.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");

@@ -8,7 +8,7 @@ use super::SourceFile;
 /// The manual's table of contents.
 pub const SUMMARY: &str = "docs/SUMMARY.md";
 const ERRORS: &str = "core/types/src/error.rs";
-const DEPENDENCIES: &str = "docs/internals/dependencies.md";
+const DEPENDENCIES: &str = "DEPENDENCIES.md";
 
 /// Checks the documentation against the source tree.
 pub fn check(files: &[SourceFile]) -> Vec<String> {

@@ -11,7 +11,7 @@ use super::SourceFile;
 const STATEMENTS: &str = "docs/guarantees.md";
 const EVIDENCE: &str = "verify/evidence.toml";
 /// A planted bug that this page names only adds work, and breaks no guarantee.
-const COSTS: &str = "docs/internals/cost.md";
+const COSTS: &str = "verify/cost/README.md";
 const CHECKERS: &str = "tools/check/src/checkers.rs";
 const SCENARIOS: &str = "verify/sim/scenarios/";
 /// Names the planted bugs that need real servers.

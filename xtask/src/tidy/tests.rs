@@ -71,10 +71,10 @@ fn pages_reasons_and_links_must_be_there() {
              [out](https://example.org#top)",
         ),
         file("Cargo.toml", "[workspace.dependencies]\nbytes = \"1\"\ntypes = { path = \"core/types\" }\n"),
-        file("docs/internals/dependencies.md", "`bytes`: shared buffers."),
+        file("DEPENDENCIES.md", "`bytes`: shared buffers."),
     ];
     assert!(docs::check(&kept).is_empty(), "{:?}", docs::check(&kept));
-    for missing in ["docs/reference/errors/NO_QUORUM.md", "docs/internals/dependencies.md", "docs/x.md"] {
+    for missing in ["docs/reference/errors/NO_QUORUM.md", "DEPENDENCIES.md", "docs/x.md"] {
         let broken: Vec<SourceFile> = kept.iter().filter(|file| file.path != missing).cloned().collect();
         assert!(!docs::check(&broken).is_empty(), "{missing} is gone and nobody noticed");
     }

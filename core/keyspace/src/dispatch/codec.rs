@@ -1,4 +1,4 @@
-//! Encoding of commands, queries and their responses. The layout is in `docs/internals/command-format.md`.
+//! Encoding of commands, queries and their responses. The layout is in `core/keyspace/FORMAT.md`.
 //!
 //! Requests are decoded strictly, since every replica must read a stored command alike. Unknown fields of responses are
 //! ignored.

@@ -1,5 +1,5 @@
 //! The Protocol Buffers messages of an entry's terms. Field numbers are never reused; see
-//! `docs/internals/command-format.md`.
+//! `core/keyspace/FORMAT.md`.
 
 use crate::features::idempotency::AutomaticRetention;
 

@@ -1,4 +1,4 @@
-//! Small transactions that finish jobs, merged into one transaction (`docs/internals/commit.md`).
+//! Small transactions that finish jobs, merged into one transaction (`core/node/ACROSS-SHARDS.md`).
 //!
 //! The merged transaction has the effect and the revisions that its members would have one after another, or no effect.
 //! Only a success uses their idempotency keys, and each key gets the record that its member would have stored alone.

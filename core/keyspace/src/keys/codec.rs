@@ -1,5 +1,5 @@
 //! Encoding of the writes and reads of keys, and of the responses to reads. Field numbers are never reused; see
-//! `docs/internals/command-format.md`.
+//! `core/keyspace/FORMAT.md`.
 
 use prost::Message;
 use types::{LeaseId, limits::RANGE_ITEMS_MAX};

@@ -1,6 +1,6 @@
 //! Encoding of outcomes. Idempotency records store it, so every later release must decode it.
 //!
-//! Field numbers are never reused; see `docs/internals/command-format.md`.
+//! Field numbers are never reused; see `core/keyspace/FORMAT.md`.
 
 use bytes::Bytes;
 use prost::Message;

@@ -1,7 +1,7 @@
 //! The shard's clock in the replicated state, and the times that are recorded on it.
 //!
 //! Nothing here measures time. A leader stamps entries with its reading of the clock, and applying an entry records the
-//! stamp. `docs/internals/shard-clock.md` has the method and the reasons.
+//! stamp. `core/node/src/raft/README.md` has the method and the reasons.
 //!
 //! The records are rows with reserved keys. Each has two numbers (8 bytes each, little-endian). After the prefix:
 //!

@@ -1,5 +1,5 @@
 //! Encoding of commands, queries and their responses: one byte of format version, one byte of kind, then a Protocol
-//! Buffers body. The layout is in `docs/internals/command-format.md`.
+//! Buffers body. The layout is in `core/keyspace/FORMAT.md`.
 //!
 //! An encoded command stays in the replicated log until the log is compacted, and every replica must decode it
 //! alike. So requests are decoded strictly: an unknown field, kind or version is an error and is never skipped. A

@@ -1,4 +1,4 @@
-//! The phases in which a Raft keyspace gets other shards (`docs/internals/reshard.md`).
+//! The phases in which a Raft keyspace gets other shards (`core/node/RESHARD.md`).
 //!
 //! Guarantee G-RESHARD: a write is either refused, or is in the shards that serve the keyspace afterwards.
 //!

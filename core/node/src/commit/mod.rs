@@ -1,4 +1,4 @@
-//! A leader's work for transactions across shards (`docs/internals/commit.md`).
+//! A leader's work for transactions across shards (`core/node/ACROSS-SHARDS.md`).
 //!
 //! Guarantee G-ACROSS: such a transaction takes effect at its Decide, while all its parts hold their keys. A part is
 //! therefore released only once no Decide can count it, and a decision is forgotten only once all its parts are finished.

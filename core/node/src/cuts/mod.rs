@@ -4,7 +4,7 @@
 //! their answer. A strong page and a backup with a cut have each transaction wholly, or not at all.
 //!
 //! Any node takes a cut, as a task. Its steps are strong queries with a [`CutOption`], which the Raft driver answers.
-//! `docs/internals/cuts.md` has the method.
+//! `core/node/ACROSS-SHARDS.md` has the method.
 
 pub(crate) mod backup;
 mod list;

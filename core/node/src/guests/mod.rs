@@ -1,4 +1,4 @@
-//! Leases with keys in several shards. `docs/internals/guests.md` has the method.
+//! Leases with keys in several shards. `core/node/ACROSS-SHARDS.md` has the method.
 //!
 //! A shard needs a *guest* of a lease before it can bind a key to that lease. A client's request that may involve guests
 //! becomes a [task](crate::tasks). It first runs as in one shard, and its result says whether other shards are needed.

@@ -1,4 +1,4 @@
-//! The Raft groups that each node leads, as its heartbeats list them (`docs/internals/sleep.md`).
+//! The Raft groups that each node leads, as its heartbeats list them (`core/node/src/raft/README.md`).
 //!
 //! Every heartbeat has the hash of its sender's list, and so confirms all of the sender's leaderships at once. The list
 //! itself is repeated until the receiver returns the hash. Silences are counted in ticks, like Raft's timeouts, so a

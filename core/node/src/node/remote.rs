@@ -1,5 +1,5 @@
 //! Requests to shards that no replica serves here: the sender's choice of a node, and the reads that a replica serves
-//! for such a sender (`docs/internals/forwarding.md`).
+//! for such a sender (`core/node/PLACEMENT.md`).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! The leaders of the Raft shards that this node may have to serve without a replica: placed shards, and all shards on
-//! a data node (`docs/internals/forwarding.md`).
+//! a data node (`core/node/PLACEMENT.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

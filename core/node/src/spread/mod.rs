@@ -1,4 +1,4 @@
-//! Streams in a keyspace with several shards. `docs/internals/spread.md` has the method.
+//! Streams in a keyspace with several shards. `core/node/ACROSS-SHARDS.md` has the method.
 //!
 //! A client's request that names no shard becomes a [task](crate::tasks), which sends ordinary requests to the shards,
 //! and combines their responses.

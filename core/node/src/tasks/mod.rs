@@ -1,4 +1,4 @@
-//! The runner of clients' requests that take several steps. `docs/internals/node.md` has the method.
+//! The runner of clients' requests that take several steps. `core/node/README.md` has the method.
 //!
 //! Such a request becomes a *task*: an `async` function whose result is the client's response. Its *steps* are ordinary
 //! requests with the client's deadline. The router answers each step by then, so the runner never interrupts a task.

@@ -1,7 +1,7 @@
 //! Programs: a command, pipeline, transaction or script that runs once, on the rows of one shard.
 //!
 //! [`run`] is a pure function from a [`Program`] and its [`Context`] to replies and changes of rows. The leader logs
-//! the changes, so no other replica runs a command. `docs/internals/redis-programs.md` has the protocol.
+//! the changes, so no other replica runs a command. `core/redis/README.md` has the protocol.
 
 mod codec;
 mod database;

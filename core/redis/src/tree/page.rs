@@ -1,7 +1,7 @@
 //! The bytes of a page: its level, then cells without gaps.
 //!
 //! A page has no table of offsets and no total, so a change of one item is one short splice in the log. Cells are
-//! parsed when they are visited, and invalid bytes give [`DAMAGED`]. `docs/internals/redis-pages.md` has the format.
+//! parsed when they are visited, and invalid bytes give [`DAMAGED`]. `core/redis/README.md` has the format.
 
 use std::ops::Range;
 

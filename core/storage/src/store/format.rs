@@ -1,4 +1,4 @@
-//! The encodings that the parts of the state store share. See `docs/internals/state-format.md`.
+//! The encodings that the parts of the state store share. See `core/storage/STORE.md`.
 
 use types::GroupId;
 

@@ -10,7 +10,7 @@
 //!
 //! The owner's duties: run jobs one at a time, in the order in which they were begun, and return their results in
 //! that order; begin a checkpoint when [`Store::memtable_bytes`] passes its limit; run the jobs of
-//! [`Store::begin_merge`]; drop [`SnapshotReader`]s in bounded time. See `docs/internals/state-format.md`.
+//! [`Store::begin_merge`]; drop [`SnapshotReader`]s in bounded time. See `core/storage/STORE.md`.
 
 mod access;
 mod backward;

@@ -1,5 +1,5 @@
 //! The layout of a segment: its name, its header block and the headers of its frames, as described in
-//! `docs/internals/log-format.md`. All numbers are little-endian.
+//! `core/storage/LOG.md`. All numbers are little-endian.
 
 use types::{ClusterId, NodeId, rope::Rope};
 use xxhash_rust::xxh3::xxh3_64;

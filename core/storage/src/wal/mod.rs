@@ -8,7 +8,7 @@
 //! Two kinds of damage are not detected. Damage in only the very last frame of the log looks like a torn write, and
 //! the frame is cut off. The loss of whole segment files at either end goes unnoticed too.
 //!
-//! The byte layout, and the state after each kind of crash, are in `docs/internals/log-format.md`.
+//! The byte layout, and the state after each kind of crash, are in `core/storage/LOG.md`.
 
 mod durable;
 mod error;

@@ -1,6 +1,6 @@
 //! The log entry that changes a group's members, and the rules for valid members.
 //!
-//! The layout is in `docs/internals/command-format.md`. Members have exactly one encoding, and decoding rejects all
+//! The layout is in `core/keyspace/FORMAT.md`. Members have exactly one encoding, and decoding rejects all
 //! other bytes.
 
 use super::{Members, Replica, ReplicaId};

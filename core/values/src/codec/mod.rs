@@ -1,4 +1,4 @@
-//! Encoding of values, operations, results and parts. The layout is in `docs/internals/command-format.md`.
+//! Encoding of values, operations, results and parts. The layout is in `core/keyspace/FORMAT.md`.
 //!
 //! A value has exactly one encoding, so replicas that agree on a value agree on its bytes. Strict decoding enforces
 //! this: a longer form of a number, another order, a piece that no operation creates, or a trailing byte is an

@@ -1,7 +1,7 @@
 //! The committed changes of the databases, for keyspace notifications and for clients' caches.
 //!
 //! A node reads the changes with one watch for each shard, and only while one of its own clients needs them. It
-//! therefore needs no replica, and a failover loses nothing. `docs/internals/redis-programs.md` has the protocol.
+//! therefore needs no replica, and a failover loses nothing. `core/redis/README.md` has the protocol.
 
 mod feed;
 mod inbox;

@@ -1,5 +1,5 @@
 //! A node's knowledge of users: their policies, the proofs that these are current, and logins. See
-//! `docs/internals/access.md`.
+//! `core/access/README.md`.
 
 pub mod audit;
 mod facts;

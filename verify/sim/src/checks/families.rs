@@ -225,7 +225,7 @@ families! {
     }
     reconciliation {
         /// A provisional write matches the client's request, and records the correct
-        /// [base](provisional-writes.md#the-decision) (the committed state that the node had when it accepted the
+        /// base (the committed state that the node had when it accepted the
         /// write). Accepting the write does not take the node over its limit on pending writes. All copies of the write
         /// are identical, on disks and in the leader's proposals.
         provisional_writes_are_as_accepted,
@@ -246,7 +246,7 @@ families! {
         reservations_are_kept,
     }
     streams {
-        /// The [checkers of streams](../reference/history-format.md#streams-and-consumer-groups) accept the clients'
+        /// The checkers of streams accept the clients'
         /// history. Retention periods are measured with the simulator's exact clock, minus an allowance for clock
         /// drift.
         stream_kept | stream_once | stream_offsets | stream_committed | group_all | group_forward | effects_once,
@@ -334,7 +334,7 @@ families! {
         leader_completeness,
         /// Once any node has reported an entry as committed, the entry's term and data never change.
         committed_never_changes,
-        /// While a node has a [read lease](read-leases.md), no node leads a later term.
+        /// While a node has a read lease, no node leads a later term.
         a_lease_is_the_last_leaders,
         /// The term, commit index and applied index of a running node never decrease, and it applies only committed
         /// entries.
@@ -462,7 +462,7 @@ families! {
         /// Without faults, every request across shards succeeds within 3 s. At most three later writes of each client
         /// overtake a write to the hot key, on average.
         nothing_starves,
-        /// During a [lasting outage](swarm.md#liveness), requests succeed and leases end in all shards with a majority.
+        /// During a lasting outage, requests succeed and leases end in all shards with a majority.
         healthy_shards_serve,
         /// After recovery, all replicas converge to the same state, and every watch has received all of its changes.
         /// Every node's history contains exactly the revisions that have not been compacted. No shard has a part or a

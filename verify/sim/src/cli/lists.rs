@@ -1,5 +1,4 @@
-//! Prints the faults and the invariants, by family. The lists are Markdown, because `cargo xtask site` includes them in
-//! `docs/internals/simulation.md`. Their links are relative to that page.
+//! Prints the faults and the invariants, by family, as Markdown.
 
 use crate::{
     invariants::MEANINGS,

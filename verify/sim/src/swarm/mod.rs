@@ -1,4 +1,4 @@
-//! The worlds of a swarm (`docs/internals/swarm.md`). The tables of features and exclusions are in [`scenario::swarm`].
+//! The worlds of a swarm (`verify/sim/SWARM.md`). The tables of features and exclusions are in [`scenario::swarm`].
 
 pub(crate) mod eras;
 pub(crate) mod outage;

@@ -57,7 +57,7 @@ fn swarm_tables() -> Tables {
 
 #[test]
 fn the_tables_of_the_page_are_up_to_date() {
-    check_page("docs/internals/swarm.md", swarm_tables());
+    check_page("verify/sim/SWARM.md", swarm_tables());
 }
 
 fn check_page(file: &str, Tables(mut tables): Tables) {

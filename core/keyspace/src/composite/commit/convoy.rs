@@ -1,4 +1,4 @@
-//! Convoys: attempts of one home that prepare together, and so may hold the same keys (`docs/internals/commit.md`).
+//! Convoys: attempts of one home that prepare together, and so may hold the same keys (`core/node/ACROSS-SHARDS.md`).
 //!
 //! A shard votes on their parts in the order of their seats. It guesses that each part takes the branch that the shard's
 //! own compares select, and shows the guessed writes to the later parts. Three rules keep the votes true:

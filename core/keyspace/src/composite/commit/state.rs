@@ -1,6 +1,6 @@
 //! A shard's parts and decisions: their rows, and the index of their holds in memory.
 //!
-//! The rows decide every effect, and the index is derived from them. `docs/internals/state-format.md` has the layout.
+//! The rows decide every effect, and the index is derived from them. `core/storage/STORE.md` has the layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -2,7 +2,7 @@
 //!
 //! A node without a majority accepts a [`Write`] into a log of its own (`on_partition = degrade`). After the partition
 //! the leader proposes each write as [`ProvisionalCommand::Reconcile`], and applying that entry gives the write its
-//! [`Decision`]. `docs/internals/provisional-writes.md` has the method and the formats.
+//! [`Decision`]. `core/node/src/degrade/README.md` has the method and the formats.
 
 pub(crate) mod codec;
 pub(crate) mod command;

@@ -7,7 +7,7 @@
 //! Ages are measured on the idempotency clock: the sum of the times that leaders measured while they led (see
 //! [`IdempotencyTerms::elapsed_ms`]). It never runs faster than real time, whatever wall clocks do.
 //!
-//! The records are rows with reserved keys (`docs/internals/state-format.md`), written together with the change, so
+//! The records are rows with reserved keys (`core/storage/STORE.md`), written together with the change, so
 //! checkpoints, snapshots and the state hash include them like all rows.
 
 mod expiry;

@@ -1,5 +1,5 @@
 //! The Protocol Buffers messages of leases and locks. Field numbers are never reused; see
-//! `docs/internals/command-format.md`.
+//! `core/keyspace/FORMAT.md`.
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GrantBody {

@@ -1,4 +1,4 @@
-//! The encoding of the queries of a rewind. Field numbers are never reused; see `docs/internals/command-format.md`.
+//! The encoding of the queries of a rewind. Field numbers are never reused; see `core/keyspace/FORMAT.md`.
 
 use prost::Message;
 

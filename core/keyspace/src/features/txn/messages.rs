@@ -1,5 +1,5 @@
 //! The Protocol Buffers messages of transactions. Field numbers are never reused; see
-//! `docs/internals/command-format.md`.
+//! `core/keyspace/FORMAT.md`.
 
 use crate::outcome::txn_codec::OpKind;
 

@@ -1,4 +1,4 @@
-//! Time marks: the wall-clock times of a group's revisions (`docs/internals/shard-clock.md`).
+//! Time marks: the wall-clock times of a group's revisions (`core/node/src/raft/README.md`).
 //!
 //! A leader puts a mark on an entry that may change keys, unless its last mark is younger than [`MARK_SPAN_MS`]. Every
 //! change between two marks was therefore accepted before the end of the first mark's span. Marks are searched in the

@@ -2,7 +2,7 @@
 //!
 //! Only Redis programs and restores create pages, but every write of a key must drop them, and every read must find the
 //! whole value. So these rows lie below the keys. Every page belongs to the collection of exactly one key, or to a
-//! dropped collection whose pages the leader removes in steps. `docs/internals/state-format.md` has the rows.
+//! dropped collection whose pages the leader removes in steps. `core/storage/STORE.md` has the rows.
 
 mod deadline_leases;
 mod journal;

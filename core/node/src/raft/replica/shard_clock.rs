@@ -1,4 +1,4 @@
-//! The shard's clock on one replica (`docs/internals/shard-clock.md`).
+//! The shard's clock on one replica (`core/node/src/raft/README.md`).
 //!
 //! The clock is the reading in the last applied stamped entry, plus this node's monotonic time since it applied that
 //! entry. An entry is applied after it was stamped, so the clock never gains on the fastest monotonic clock, whichever

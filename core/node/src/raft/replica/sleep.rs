@@ -1,7 +1,7 @@
 //! Idle groups sleep: [leader lists](crate::members::leader_lists) replace their heartbeats, and they get no ticks.
 //!
 //! Guarantee G-SLEEP: elections, refusals and expiries keep the bounds that they have without sleep. Sleep grants no
-//! read lease, and proves no staleness. `docs/internals/sleep.md` has the rules and their reasons.
+//! read lease, and proves no staleness. `core/node/src/raft/README.md` has the rules and their reasons.
 //!
 //! Each tick of a replica decides anew, from the present state. A needless tick therefore sends no message.
 

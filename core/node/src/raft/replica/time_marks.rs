@@ -1,4 +1,4 @@
-//! The leader's choice of the entries that carry a time mark (`docs/internals/shard-clock.md`).
+//! The leader's choice of the entries that carry a time mark (`core/node/src/raft/README.md`).
 //!
 //! Guarantee: an entry that may change keys is proposed less than [`MARK_SPAN_MS`] after a mark of its term, on both of
 //! the leader's clocks. Marks travel in entries that are proposed anyway, so an idle shard writes none.

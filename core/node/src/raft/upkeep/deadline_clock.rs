@@ -1,4 +1,4 @@
-//! The leader's entries that record the [clock of deadlines](DeadlineClock) (`docs/internals/shard-clock.md`).
+//! The leader's entries that record the [clock of deadlines](DeadlineClock) (`core/node/src/raft/README.md`).
 //!
 //! Guarantee G-DEADLINE: an outage counts towards each expiry, and a minority of wrong wall clocks expires nothing early.
 //! The recorded origin is an upper bound by a majority of the clocks, and a new leader compares it with a lower bound.

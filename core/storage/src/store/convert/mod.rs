@@ -1,5 +1,5 @@
 //! The conversion of a store of formats 1 to 4, or of one whose migration an earlier release has left unfinished. See
-//! `docs/internals/old-state-formats.md`.
+//! `core/storage/src/store/convert/README.md`.
 //!
 //! The old store is only read. Its rows are copied into new files and a new database, whose rename is the only commit.
 //!

@@ -1,5 +1,5 @@
 //! Each group's rows in sorted **runs** of immutable files, and its long [values] beside them. See
-//! `docs/internals/state-format.md`.
+//! `core/storage/STORE.md`.
 //!
 //! A checkpoint adds a run, and merges join runs. A job syncs its files, and then commits the [catalog] to redb, which
 //! remains the only commit. Short files are stored inside redb, with the same blocks.

@@ -1,4 +1,4 @@
-//! The copy of a keyspace that serves (`docs/internals/reshard.md`).
+//! The copy of a keyspace that serves (`core/node/RESHARD.md`).
 //!
 //! A [`Sender`] reads one old shard in [views](SourceView). Its first pass sends all rows, and each later pass the
 //! difference between two views. The rows of different old shards may arrive in any order.

@@ -1,4 +1,4 @@
-//! Requests for keys that transactions across shards hold (`docs/internals/commit.md`).
+//! Requests for keys that transactions across shards hold (`core/node/ACROSS-SHARDS.md`).
 //!
 //! Such a transaction takes effect at its home, before a held key changes here. No read with a guarantee may therefore
 //! pass an exclusive hold. A follower leaves such a read to its leader, where reads and writes wait in one `queue`.

@@ -1,4 +1,4 @@
-//! Programs of the Redis API in a Raft group (`docs/internals/redis-programs.md`).
+//! Programs of the Redis API in a Raft group (`core/redis/README.md`).
 //!
 //! Guarantee G-PROGRAM: a program that may write runs at the leader, on the state at the end of the leader's log. All
 //! its changes become the next entry, so the program takes effect atomically or not at all. Its answer waits until every

@@ -1,4 +1,4 @@
-//! Streams in the passes of a reshard (`docs/internals/reshard.md`).
+//! Streams in the passes of a reshard (`core/node/RESHARD.md`).
 //!
 //! Rows move as they are, so tokens, leases, members and leader epochs outlast the reshard. The new shards continue the
 //! clock and the IDs of old shard 0, which has all groups and jobs. Only the rows of a partition get other numbers of
