@@ -119,7 +119,7 @@ export default function show(page) {
   }
 
   const subtitle = 'During a partition (P), a keyspace stays consistent (C) or available (A). Cut a link, and compare.';
-  page.root.append(header('Lab', subtitle, actions), h('div.beside.lab', stage, lesson));
+  page.root.append(header('Lab', subtitle, actions), h('div.stage.lab', stage, lesson));
   addEventListener('resize', redraw, { signal: page.signal });
   const refresh = live(page.signal, stage, 1000, async () => {
     state = await get('/lab/state');

@@ -59,7 +59,7 @@ export default function show(page) {
     return [
       answers(cluster),
       h(
-        'div.beside',
+        'div.stage',
         card(
           `Nodes and links, as node ${cluster.observer} sees them`,
           h('div.canvas', picture),
