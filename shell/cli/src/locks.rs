@@ -191,7 +191,8 @@ async fn acquire(
     let deadline = running.wait_ms.map(|wait_ms| Instant::now() + Duration::from_millis(wait_ms));
     let request = LockAcquire {
         lease: Some(lease),
-        value: held.value.clone(),
+        // Other users of a lock can then see which process holds it.
+        value: Some(held.value.clone().unwrap_or_else(quorate::process_name)),
         keep_place: true,
         ..LockAcquire::default()
     };

@@ -1,8 +1,18 @@
-//! A client that environment variables configure.
+//! A client that environment variables configure, and the name of its process.
 
 use std::path::PathBuf;
 
 use crate::{Client, Error, Settings, Transport};
+
+/// The host and the process, as `HOST-PID`. It is the default name of a worker, and a useful value for a lock.
+pub fn process_name() -> String {
+    static HOST: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
+        let of_variables = || ["HOSTNAME", "COMPUTERNAME"].iter().find_map(|name| std::env::var(name).ok());
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok().or_else(of_variables);
+        host.map_or_else(|| "worker".to_owned(), |host| host.trim().to_owned())
+    });
+    format!("{}-{}", *HOST, std::process::id())
+}
 
 fn endpoints_from_env() -> Vec<String> {
     let named = std::env::var("QUORATE_ENDPOINTS").unwrap_or_default();

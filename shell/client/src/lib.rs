@@ -63,6 +63,7 @@ pub use cached::{Aged, Cached};
 pub use calls::{Ack, Condition, Read, ReadCall, WriteCall};
 pub use client::Client;
 pub use election::{Campaign, Election, Leadership};
+pub use environment::process_name;
 pub use error::{Code, Error};
 pub use keyspace::{Keyspace, Leaderless};
 pub use keyspace_admin::BackupOptions;

@@ -116,6 +116,7 @@ other writes use this fence, so writes after the loss of the lock are rejected w
 command is ended; the exit code is then 6 if the command reported success. Otherwise the exit code is the command's own,
 128 plus the signal's number if a signal ended it, or 5 if the lock was not acquired in time.
 Only fenced writes are safe, because a paused process does not notice the loss of its lock.
+The lock's value is the holder's HOST-PID, which `quorate election leader NAME` and the console show.
 A fence is valid only in the lock's keyspace: if you give --keyspace here, give it to the command's writes too.
 A command that cannot fence its changes, such as `restore`, `keyspace delete` or another `lock`, refuses to run.
 The lock is held until the command's background processes have ended too, except daemons with a session of their own.

@@ -94,6 +94,8 @@ async fn a_lock_is_held_until_the_background_work_ends() {
     let (mut holder, _) = locked(&cluster, script).await;
     let input = holder.stdin.take();
     cluster.run(5, "lock job --wait-ms 0 --timeout-ms 5000 -- true").await;
+    let shown = cluster.run(0, "election leader job").await;
+    assert!(shown.contains(&format!("-{}\ttoken ", holder.id().unwrap())), "{shown}");
     drop(input);
     assert_eq!(holder.wait().await.unwrap().code(), Some(9));
 }

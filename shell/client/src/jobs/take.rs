@@ -12,6 +12,7 @@ use crate::{
     calls::CallFuture,
     outgoing::{Class, Outgoing},
     policy::{Attempt, call::TIME_MAX},
+    process_name,
     streams::{Group, UnavailablePartition, milliseconds},
 };
 
@@ -48,7 +49,7 @@ impl Group {
     /// few. The first take makes a new group shared.
     pub fn take<S: AsRef<str>>(&self, streams: impl IntoIterator<Item = S>) -> TakeRequest {
         let mut document = WorkRequest::default();
-        (document.streams, document.member, document.max) = (names(streams), default_member(), 1);
+        (document.streams, document.member, document.max) = (names(streams), process_name(), 1);
         TakeRequest { group: self.clone(), document, lease: LEASE_DEFAULT, deadline: None }
     }
 
@@ -169,14 +170,4 @@ pub(super) fn names<S: AsRef<str>>(streams: impl IntoIterator<Item = S>) -> Vec<
 /// 53 random bits. They come from the operating system, since programs may give `fastrand` equal seeds.
 pub(super) fn new_take_id() -> u64 {
     getrandom::u64().unwrap_or_else(|_| fastrand::u64(..)) >> 11
-}
-
-/// The host and the process, as `HOST-PID`.
-pub(super) fn default_member() -> String {
-    static HOST: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-        let of_variables = || ["HOSTNAME", "COMPUTERNAME"].iter().find_map(|name| std::env::var(name).ok());
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok().or_else(of_variables);
-        host.map_or_else(|| "worker".to_owned(), |host| host.trim().to_owned())
-    });
-    format!("{}-{}", *HOST, std::process::id())
 }

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use super::{
     Job,
     handlers::{Handler, boxed},
-    take::{LEASE_DEFAULT, default_member, names},
+    take::{LEASE_DEFAULT, names},
     thread::{self, Stop},
 };
 use crate::{Error, policy::call::TIME_MAX, runs::Function, streams::Group};
@@ -74,7 +74,7 @@ impl Group {
         Worker {
             group: self.clone(),
             streams: names(streams),
-            member: default_member(),
+            member: crate::process_name(),
             concurrency: 1,
             lease: LEASE_DEFAULT,
             time_limit: Duration::from_secs(30 * 60),
