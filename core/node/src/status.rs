@@ -261,7 +261,7 @@ pub struct ReplicaStatus {
     pub node: NodeId,
     /// Index up to which its log is known to match durably.
     pub matched_index: u64,
-    /// Entries it still lacks: the leader's last index less `matched_index`.
+    /// Entries it still lacks. A lower bound until it has responded to this leader.
     pub lag_entries: u64,
     /// Milliseconds for which it has lacked the first of them; 0 when it lacks none. A lower bound if the leader was
     /// elected in the meantime.

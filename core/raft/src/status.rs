@@ -55,6 +55,15 @@ pub struct Progress {
     pub recent_active: bool,
 }
 
+impl Progress {
+    /// The entries that the member lacks of a log that ends at `last_index`. A new leader knows no `matched` of a
+    /// member that has not responded. It then counts only the entries from its probe on, and not the whole log.
+    pub fn lag_entries(&self, last_index: u64) -> u64 {
+        let is_unknown = self.matched == 0 && self.state == ReplicationState::Probe;
+        last_index.saturating_sub(if is_unknown { self.next.saturating_sub(1) } else { self.matched })
+    }
+}
+
 /// How a leader sends to a member. A status shows the name in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicationState {

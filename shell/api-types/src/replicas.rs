@@ -82,7 +82,8 @@ pub struct ReplicaStatus {
     pub node: u64,
     /// Highest index up to which the replica's log is known to match the leader's log.
     pub matched_index: u64,
-    /// Number of log entries by which the replica lags.
+    /// Number of log entries by which the replica lags. It is a lower bound until the replica has responded to this
+    /// leader.
     pub lag_entries: u64,
     /// Time for which the replica has been waiting for the oldest log entry that it lacks, in milliseconds.
     pub lag_ms: u64,

@@ -28,7 +28,7 @@ impl Engines {
         let replica = |progress: &raft_group::Progress| ReplicaStatus {
             node: progress.node,
             matched_index: progress.matched,
-            lag_entries: raft.last_index.saturating_sub(progress.matched),
+            lag_entries: progress.lag_entries(raft.last_index),
             lag_ms: group.lag_ms(progress.matched, now),
             state: progress.state.to_string(),
             // The engine forgets which peers responded each time it checks its quorum.
