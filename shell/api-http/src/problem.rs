@@ -192,7 +192,7 @@ fn title(code: ErrorCode) -> &'static str {
         ErrorCode::NotLeader => "This node is not the leader",
         ErrorCode::DeadlineExceeded => "The deadline was exceeded",
         ErrorCode::Overloaded => "A limit of queued work is reached",
-        ErrorCode::Conflict => "The key is not at the expected revision",
+        ErrorCode::Conflict => "The request conflicts with the current state",
         ErrorCode::Compacted => "The revision was compacted",
         ErrorCode::Fenced => "The fencing token is stale",
         ErrorCode::LeaseNotFound => "The lease does not exist",
