@@ -11,7 +11,7 @@ from harness.api_clients import Login
 from harness.cluster import Cluster
 from harness.configuration import STEADY_LEADER
 
-__all__ = ["Login", "with_users"]
+__all__ = ["Login", "add_redis_user", "with_users"]
 
 
 def with_users(
@@ -26,3 +26,9 @@ def with_users(
     """Returns a cluster whose `root` is the login of the user `admin`. `options` are those of `Cluster`."""
     options = {"users": "enforced" if enforced else "stored", **options}
     return Cluster(binary, folder, nodes, databases=databases, settings=settings, **options)
+
+
+def add_redis_user(cluster: Cluster, name: str) -> Login:
+    """Adds a user with a token. Redis' API accepts names that the HTTP API refuses."""
+    assert cluster.redis(cluster.root).one("ACL", "SETUSER", name, "on") == "OK"
+    return Login(name, cluster.admin("POST", "/v1/tokens", {"user": name})["secret"])

@@ -18,7 +18,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from fixture import Login, with_users
+from fixture import Login, add_redis_user, with_users
 from scripted_issuer import AUDIENCE, DISCOVERY, Key, ScriptedIssuer
 
 # isort: split
@@ -234,7 +234,9 @@ def revocations(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 def namesake(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with trusting(options, folder) as (cluster, issuer):
-        user = cluster.add_user("corp:ann", [{"action": "read", "keyspace": "default"}], limits={"connections": 1})
+        user, bob = add_redis_user(cluster, "corp:ann"), add_redis_user(cluster, "corp:bob")
+        cluster.grant("user:corp:ann", [{"action": "read", "keyspace": "default"}])
+        cluster.admin("PATCH", "/v1/users/corp:ann", {"limits": {"connections": 1}})
         subject, of_user = Login("", issuer.token()), cluster.redis(user)
         status = cluster.http(subject, "POST", "/v1/tokens", {"user": user.user}).status
         assert status == 403, f"a subject acts as the user of its name: {status}"
@@ -243,7 +245,7 @@ def namesake(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert denial.status == 403 and b"user:" not in denial.body, denial
         assert cluster.redis(subject).one("CLIENT", "KILL", "ID", of_user.one("CLIENT", "ID")) == 0
         cli(cluster, f"role bind {BINDING} --connections 1")
-        connections = [cluster.redis(cluster.add_user("corp:bob")), cluster.redis(Login("", issuer.token(sub="bob")))]
+        connections = [cluster.redis(bob), cluster.redis(Login("", issuer.token(sub="bob")))]
         assert "connections" in cluster.redis(None).one("AUTH", issuer.token(sub="bob"))
         assert all(connection.one("PING") == "PONG" for connection in connections)
     return "a subject has neither the rights, the tokens, the connections nor the limits of a user with its name"

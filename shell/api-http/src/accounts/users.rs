@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 
 use access::{ANONYMOUS, Api, Change, Limits, Need, Record, User, UserEdit, personal_role};
-use axum::{Json, body::Body, http::Method};
+use axum::{
+    Json,
+    body::Body,
+    http::{Method, StatusCode},
+};
 use quorate_api::access::{
     self as api, CertificateName, Identity, NewUser, SecretText, UserLimits, UserUpdate, Users,
 };
@@ -76,6 +80,7 @@ async fn show(call: Call) -> Result<Json<api::User>, HttpProblem> {
 async fn add(call: Call, body: Body) -> ChangeResult {
     let NewUser { name, owner, roles, password, scram, certificates, limits } =
         call.secret_document(body).await?;
+    check_new_name(&name)?;
     let update = UserUpdate {
         password: password.map(Some),
         scram,
@@ -88,6 +93,18 @@ async fn add(call: Call, body: Body) -> ChangeResult {
     let mut changes = vec![Change::AddUser { user: name.clone(), owner }];
     changes.extend(edits.changes(&name, &Record::default()));
     call.change(changes).await
+}
+
+/// Refuses a name that HTTP cannot carry. The other APIs and older releases may have added such a user, so only a new
+/// name is checked.
+fn check_new_name(name: &str) -> Result<(), HttpProblem> {
+    let reason = match name {
+        "." | ".." => "HTTP clients remove it from a path",
+        _ if name.contains(':') => "a login with a password ends the name at its first colon",
+        _ => return Ok(()),
+    };
+    let message = format!("{name:?} is not valid as the name of a user, because {reason}");
+    Err(HttpProblem::invalid(message, "choose another name").with_status(StatusCode::UNPROCESSABLE_ENTITY))
 }
 
 /// `PATCH /v1/users/{user}`.
