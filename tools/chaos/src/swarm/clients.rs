@@ -47,7 +47,12 @@ pub fn key_of(client: Feature, write: usize, part: usize) -> String {
     format!("{}{write}.{part}", prefix_of(client))
 }
 
-fn outcome_of(response: &Result<Value, CallError>) -> WriteOutcome {
+/// Returns the operations that store both parts of a write as counters.
+pub fn increments(client: Feature, write: usize) -> [Value; 2] {
+    [0, 1].map(|part| json!({"increment": {"key": key_of(client, write, part), "by": 1}}))
+}
+
+pub fn outcome_of(response: &Result<Value, CallError>) -> WriteOutcome {
     match response {
         Ok(_) => WriteOutcome::Acknowledged,
         Err(error) if error.may_apply => WriteOutcome::Unknown,
@@ -80,30 +85,22 @@ impl World {
     /// Runs the clients of a feature until the seed ends.
     pub async fn run_clients(&self, feature: Feature) {
         let mut dice = self.plan.dice(feature.name());
-        let mut client = || {
-            Client {
-                world: self,
-                feature,
-                dice: dice.fork(),
-                leader: None,
-                limited_ms: None,
-                redis: RedisConnection::default(),
-            }
-            .run()
-        };
+        let mut client = || Client::new(self, feature, dice.fork()).run();
         match feature {
             Feature::Producer | Feature::KafkaTransactions => self.run_producer(feature).await,
             // These clients compete for keys or jobs.
-            Feature::Payments | Feature::Holders | Feature::Jobs => _ = tokio::join!(client(), client()),
+            Feature::Payments | Feature::Holders | Feature::Jobs | Feature::Runs => {
+                _ = tokio::join!(client(), client())
+            }
             _ => client().await,
         }
     }
 }
 
-struct Client<'a> {
-    world: &'a World,
+pub struct Client<'a> {
+    pub world: &'a World,
     feature: Feature,
-    dice: fastrand::Rng,
+    pub dice: fastrand::Rng,
     /// The node of the last early acknowledgement. Only a client that stays with a deposed leader loses writes.
     leader: Option<usize>,
     /// The time of the last request that has limited the keys of the client's jobs.
@@ -111,7 +108,11 @@ struct Client<'a> {
     redis: RedisConnection,
 }
 
-impl Client<'_> {
+impl<'a> Client<'a> {
+    pub fn new(world: &'a World, feature: Feature, dice: fastrand::Rng) -> Client<'a> {
+        Client { world, feature, dice, leader: None, limited_ms: None, redis: RedisConnection::default() }
+    }
+
     async fn run(mut self) {
         while !self.world.is_ending.get() {
             // The ledger has the failures that matter.
@@ -122,6 +123,10 @@ impl Client<'_> {
                 Feature::Jobs => _ = self.work().await,
                 Feature::FlowControl => _ = self.work_under_limit().await,
                 Feature::Schedules => self.set_timer().await,
+                Feature::Runs => {
+                    self.start_run().await;
+                    drop(self.work_on_runs().await);
+                }
                 Feature::RedisList => self.push().await,
                 Feature::EarlyWrites => self.write_early().await,
                 other => unreachable!("the plan has no client for {other}"),
@@ -147,7 +152,7 @@ impl Client<'_> {
         format!("{ACCOUNTS}{}", self.dice.usize(..ACCOUNT_COUNT))
     }
 
-    async fn send(
+    pub async fn send(
         &mut self,
         method: Method,
         path: &str,
@@ -163,7 +168,7 @@ impl Client<'_> {
     }
 
     /// Begins a write outside any restore, so that the wait for a restore excuses nothing.
-    async fn begin_write(&self) -> usize {
+    pub async fn begin_write(&self) -> usize {
         let _shared = self.world.writers.read().await;
         self.world.begin_write(self.feature)
     }
@@ -250,7 +255,7 @@ impl Client<'_> {
     async fn work(&mut self) -> Result<(), String> {
         let (write, name) = (self.begin_job().await, self.feature.name());
         self.send(Method::POST, &format!("streams/{name}/records"), None, &json!(write)).await?;
-        let jobs = self.take(4).await?;
+        let jobs = self.take(name, 4).await?;
         self.handle(&jobs).await
     }
 
@@ -264,9 +269,9 @@ impl Client<'_> {
         self.send(Method::POST, &format!("streams/{name}/records/batch"), None, &json!({"records": records}))
             .await?;
         let (from, all) = (world.clock.ms(), JOB_KEYS * (KEY_CONCURRENCY + 1));
-        let mut jobs = self.take(all).await?;
+        let mut jobs = self.take(name, all).await?;
         let first = jobs.len();
-        jobs.extend(self.take(all).await.unwrap_or_default());
+        jobs.extend(self.take(name, all).await.unwrap_or_default());
         // Otherwise, the leases of the first take may have ended before the second.
         let is_one_time = world.clock.ms() - from < LEASE_MS / 2 && !world.plan.has(Feature::WrongClocks);
         let running = if is_one_time { &jobs[..] } else { &jobs[..first] };
@@ -285,8 +290,8 @@ impl Client<'_> {
         self.handle(&jobs).await
     }
 
-    async fn take(&mut self, max: usize) -> Result<Vec<Value>, CallError> {
-        let name = self.feature.name();
+    /// Takes jobs of the stream and the group with this name.
+    pub async fn take(&mut self, name: &str, max: usize) -> Result<Vec<Value>, CallError> {
         let take = json!({"streams": [name], "max": max, "lease_ms": self.stretched(LEASE_MS)});
         let response = self.send(Method::POST, &format!("groups/{name}/work"), None, &take).await?;
         Ok(items(&response["jobs"]).to_vec())
@@ -308,8 +313,7 @@ impl Client<'_> {
                 continue;
             }
             named["group"] = name.into();
-            let [one, other] =
-                [0, 1].map(|part| json!({"increment": {"key": key_of(self.feature, write, part), "by": 1}}));
+            let [one, other] = increments(self.feature, write);
             self.send(Method::POST, "txn", None, &json!({"then": [one, other, {"ack": named}]})).await?;
             self.world.end_attempt(write, WriteOutcome::Acknowledged);
         }

@@ -20,6 +20,7 @@ use super::{
     clients::REWOUND,
     kafka::PRODUCERS,
     ledger::{Audit, PARTITIONS, Period},
+    runs::FUNCTION,
     world::{SHARED, Stuck, World, items, number, rest, text},
 };
 
@@ -118,6 +119,9 @@ impl World {
                 let partitions = if stream == FlowControl { 1 } else { PARTITIONS };
                 self.ask(Method::PUT, &path, json!({"partitions": partitions})).await?;
             }
+        }
+        if self.plan.has(Runs) {
+            self.ask(Method::PUT, &format!("{SHARED}/{FUNCTION}"), Value::Null).await?;
         }
         Ok(())
     }

@@ -68,7 +68,8 @@ pub fn parts_of(client: Feature) -> usize {
         | Feature::ExpiringLeases
         | Feature::KafkaTransactions
         | Feature::Jobs
-        | Feature::FlowControl => 2,
+        | Feature::FlowControl
+        | Feature::Runs => 2,
         _ => 1,
     }
 }

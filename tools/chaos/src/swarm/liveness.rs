@@ -148,8 +148,11 @@ impl World {
             .ok_or_else(|| format!("the writes {missing:?} are neither stored nor listed"))
     }
 
-    /// Requires that the stopped clients have left no lease, waiter or held key, and that the replicas agree.
+    /// Requires that the stopped clients have left no open run, lease, waiter or held key, and that the replicas agree.
     pub async fn check_idle(&self) -> Result<(), Stuck> {
+        if self.plan.has(Runs) {
+            self.finish_runs().await?;
+        }
         for client in self.plan.clients() {
             let is_idle = async || {
                 let parts = self.audit(client).await?.parts;

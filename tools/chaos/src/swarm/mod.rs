@@ -14,6 +14,7 @@ mod pairs;
 mod plan;
 mod recovery;
 mod rules;
+mod runs;
 mod stages;
 mod world;
 
@@ -97,6 +98,7 @@ impl SwarmRunner {
             Feature::Jobs => lacking_command(&request.binary, "jobs"),
             Feature::FlowControl => lacking_command(&request.binary, "jobs limit"),
             Feature::Schedules => lacking_command(&request.binary, "stream ensure"),
+            Feature::Runs => lacking_command(&request.binary, "runs"),
             Feature::WrongClocks => FakeClocks::new(scratch.path(), 0).err(),
             Feature::FullDisks => SmallDisks::mount(&[scratch.path().join("disk")], 1).err(),
             _ => plan::obstacle(feature).map(str::to_owned),

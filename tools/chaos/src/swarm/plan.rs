@@ -30,7 +30,7 @@ pub const REPAIR_AFTER_S: u64 = 6;
 pub fn obstacle(feature: Feature) -> Option<&'static str> {
     match feature {
         Payments | Holders | ExpiringLeases | Producer | KafkaTransactions | Jobs | Schedules | RedisList
-        | EarlyWrites | FlowControl => None,
+        | EarlyWrites | FlowControl | Runs => None,
         HeldKeys | Slots | LeaderAck | LeaseReads | Quota | Balanced | LastingOutage => None,
         Reshard | BackupCut | PartialBackup | Restore | Rewind | Recovery | RecoverRun | Repairs => None,
         _ if injectable(feature).next().is_some() => None,
