@@ -15,14 +15,14 @@ use crate::calls::ServerCalls;
 /// Time after which a request reports its progress.
 const WORK_MAX: Duration = Duration::from_millis(500);
 
-/// Works on the sender of an order, with at most this many `batches` in flight.
+/// Works on the sender of an order. Unless the work [is urgent](PassBudget::is_urgent), it yields to clients.
 ///
 /// # Errors
 /// As for [`continue_pass`], and if the node does not lend the sender.
 pub fn work_on_pass(
     node: &NodeHandle,
     order: PassOrder,
-    batches: usize,
+    is_urgent: bool,
     time_limit: Duration,
 ) -> BoxFuture<'_, Result<(SenderProgress, ShardContents), Problem>> {
     Box::pin(async move {
@@ -30,7 +30,7 @@ pub fn work_on_pass(
         let mut loan = node.lend_sender(order).await?;
         let lent_at = calls.now();
         let budget =
-            PassBudget { lent_at, until: WORK_MAX.min(time_limit / 2), deadline: time_limit, batches };
+            PassBudget { lent_at, until: WORK_MAX.min(time_limit / 2), deadline: time_limit, is_urgent };
         let work = tokio::task::spawn_blocking(move || {
             runtime.block_on(continue_pass(&calls, &mut loan, budget))?;
             Ok((loan.sender().progress(), loan.contents))

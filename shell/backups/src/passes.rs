@@ -11,15 +11,17 @@ use node::{Op, Options, ReplyBody, Request, senders::SenderLoan};
 use types::{
     Applied, ErrorCode, Problem,
     contract::{Ack, Read},
-    limits::LEASES_MAX,
+    limits::{LEASES_MAX, SHARDS_MAX},
     shard::client_name,
     unexpected,
 };
 
-use crate::calls::NodeCalls;
+use crate::{calls::NodeCalls, pacing::Pacing};
 
-/// Rows that a sender visits between two looks at the time.
-const ROWS_PER_ROUND: u64 = 4_096;
+/// Most changes of a server's batch. Clients' writes wait while a replica applies one, so it is small.
+pub const BATCH_CHANGES: usize = 256;
+/// Most rows that a sender visits between two pauses. They take about as long as one write.
+const ROWS_PER_ROUND: u64 = 1_024;
 
 /// The bounds of one request's work, by [`NodeCalls::now`].
 #[derive(Clone, Copy, Debug)]
@@ -30,8 +32,9 @@ pub struct PassBudget {
     pub until: Duration,
     /// The deadline of its batches.
     pub deadline: Duration,
-    /// Most data in flight, in full batches. Each batch goes to another new shard.
-    pub batches: usize,
+    /// Whether all new shards get batches at once, without pauses. Otherwise the sender yields to clients: about one
+    /// full batch is in flight, and pauses follow it.
+    pub is_urgent: bool,
 }
 
 /// Continues a sender's work until it is done, or the time is up. The future blocks on the disk.
@@ -44,9 +47,13 @@ pub fn continue_pass<'a>(
     budget: PassBudget,
 ) -> BoxFuture<'a, Result<(), Problem>> {
     Box::pin(async move {
-        let mut pass = PassWork { node, loan, budget };
-        while !pass.loan.sender().progress().is_done {
+        let mut pass = PassWork { node, loan, budget, pacing: Pacing::default() };
+        while !pass.is_done() {
+            let begun = node.now();
             pass.round().await?;
+            if !budget.is_urgent && !pass.is_done() {
+                pass.rest(begun).await;
+            }
             if node.now() >= budget.until {
                 break;
             }
@@ -59,9 +66,23 @@ struct PassWork<'a> {
     node: &'a dyn NodeCalls,
     loan: &'a mut SenderLoan,
     budget: PassBudget,
+    pacing: Pacing,
 }
 
 impl PassWork<'_> {
+    fn is_done(&mut self) -> bool {
+        self.loan.sender().progress().is_done
+    }
+
+    /// Pauses after a round that has begun at this time.
+    async fn rest(&mut self, begun: Duration) {
+        let ended = self.node.now();
+        if let Some(pause) = self.pacing.after_round(ended.saturating_sub(begun)) {
+            self.node.sleep(pause).await;
+            self.pacing.on_paused(self.node.now().saturating_sub(ended));
+        }
+    }
+
     async fn call(&self, keyspace: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
         let time_limit = self.budget.deadline.saturating_sub(self.node.now()).max(Duration::from_millis(1));
         let request = Request { keyspace: keyspace.to_owned(), op, options };
@@ -73,21 +94,21 @@ impl PassWork<'_> {
             let clock_ms = self.first_shard_clock_ms().await?;
             self.loan.sender().follow_stream_clock(clock_ms).map_err(|error| self.loan.fail(error.into()))?;
         }
-        self.loan
-            .sender()
-            .work(ROWS_PER_ROUND, self.budget.batches)
-            .map_err(|error| self.loan.fail(error))?;
-        let clock_ms =
-            self.loan.clock_ms + self.node.now().saturating_sub(self.budget.lent_at).as_millis() as u64;
-        let batches = self.loan.sender().batches(clock_ms, self.budget.batches);
+        let in_flight = if self.budget.is_urgent { SHARDS_MAX as usize } else { 1 };
+        self.loan.sender().work(ROWS_PER_ROUND, in_flight).map_err(|error| self.loan.fail(error))?;
+        let sent_at = self.node.now();
+        let clock_ms = self.loan.clock_ms + sent_at.saturating_sub(self.budget.lent_at).as_millis() as u64;
+        let batches = self.loan.sender().batches(clock_ms, in_flight);
         let this = &*self;
         let send = |(shard, batch)| async move {
             let command = Command::Restore { shard, restore: Restore::Pass(PassStep::Batch(batch)) };
             let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
-            (shard, this.call(&this.loan.successor, Op::Command(command), options).await)
+            let reply = this.call(&this.loan.successor, Op::Command(command), options).await;
+            (shard, reply, this.node.now().saturating_sub(sent_at))
         };
         let mut result = Ok(());
-        for (shard, reply) in join_all(batches.into_iter().map(send)).await {
+        for (shard, reply, took) in join_all(batches.into_iter().map(send)).await {
+            self.pacing.on_batch(shard, took);
             match reply.and_then(ReplyBody::into_outcome) {
                 Ok(outcome) => self.follow(shard, StepVerdict::of(&outcome))?,
                 Err(problem) => result = Err(Problem { applied: Applied::Unknown, ..problem }),

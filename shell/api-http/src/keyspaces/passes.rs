@@ -16,13 +16,10 @@ use node::{
 use quorate_api::reshard::{self as api, PassReport, PassRequest, PassWork, ReshardStatus};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
-use types::{ErrorCode, Problem, limits::SHARDS_MAX};
+use types::{ErrorCode, Problem};
 
 use super::{CONTRACT_BYTES_MAX, reshard::required_number};
 use crate::{HttpProblem, RequestState, body, params, path};
-
-/// Most changes of a batch. Clients' writes wait while a replica applies one, so it is small.
-const BATCH_CHANGES: usize = 256;
 
 /// The request's body; `None` if it is empty.
 async fn json_body<T: DeserializeOwned>(
@@ -112,11 +109,10 @@ pub(super) async fn work(
         leases: request.drop_leases,
         streams: request.drop_streams,
     };
-    let setup = SenderSetup { id: fastrand::u64(..), dropped, batch_changes: BATCH_CHANGES };
+    let setup = SenderSetup { id: fastrand::u64(..), dropped, batch_changes: backups::BATCH_CHANGES };
     let order = PassOrder { keyspace, number, shard: request.shard, goal, setup };
-    let batches = if request.urgent { SHARDS_MAX as usize } else { 1 };
     let (progress, contents) =
-        backup_service::work_on_pass(&node, order, batches, params::time_limit(&headers)?).await?;
+        backup_service::work_on_pass(&node, order, request.urgent, params::time_limit(&headers)?).await?;
     Ok(Json(PassReport {
         work: match progress.kind {
             PassKind::First | PassKind::CatchUp => PassWork::Pass,

@@ -96,10 +96,10 @@ impl<'a> Passes<'a> {
         let server = Server::reach(client).await.filter(|_| client.boot() == boot)?;
         // Some deadlines pass while a batch is in flight, which then arrives beside its repetition.
         let time_ms = if client.chance(50) { 1 + client.below(10) } else { 4 * client.timeout_ms() };
-        let (lent_at, batches) = (server.now(), client.pick(&[1, 4]));
+        let (lent_at, is_urgent) = (server.now(), client.pick(&[false, true]));
         let until = lent_at + Duration::from_millis(client.below(60));
         let budget =
-            PassBudget { lent_at, until, deadline: lent_at + Duration::from_millis(time_ms), batches };
+            PassBudget { lent_at, until, deadline: lent_at + Duration::from_millis(time_ms), is_urgent };
         let result = server.run(client, continue_pass(&server, &mut loan, budget)).await;
         for (_, reply) in server.replies().iter().filter(|(request, _)| request.keyspace != KEYSPACE) {
             let shards = reply.receipt.session.iter().filter(|(group, _)| *group != GroupId::META);
