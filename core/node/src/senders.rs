@@ -131,7 +131,9 @@ impl SenderLoan {
 
 impl Drop for SenderLoan {
     fn drop(&mut self) {
-        if let Some(sender) = self.sender.take() {
+        if let Some(mut sender) = self.sender.take() {
+            // A witness keeps files that merges have replaced.
+            sender.set_witness(None);
             self.slot.with(|slot| *slot = Slot::Idle(sender));
         }
     }
@@ -248,6 +250,11 @@ impl Senders {
                 loan.sender().begin_pass(view, notes, order.goal != PassGoal::CatchUp);
             }
             _ => {}
+        }
+        if loan.sender().wants_witness() {
+            // A fork would be newer, but its copy of a full memtable would stall the clients.
+            let witness = successor.groups().find(|new| raft.get(*new).is_some());
+            loan.sender().set_witness(witness.map(|new| (store.checkpoint_of(&[new]), new)));
         }
         Ok(loan)
     }

@@ -10,6 +10,7 @@ mod lease_properties;
 mod members;
 mod memory;
 mod once;
+mod passes;
 mod programs;
 mod properties;
 mod provisional;

@@ -93,9 +93,6 @@ pub(super) enum RowRole {
 }
 
 impl RowRole {
-    /// The kinds of reserved rows that have an image.
-    pub const SCANNED: [RaftRow; 3] = [RaftRow::Lease, RaftRow::IdempotencyKey, RaftRow::Stream];
-
     /// A row's role, and its key after the prefix and the letter.
     pub fn of(key: &[u8]) -> (RowRole, &[u8]) {
         use RaftRow::*;

@@ -10,9 +10,11 @@
 //! | `step` | the log entries of the new shards, and the digests of their changes |
 //! | `images` | the changes that stand for a row of an old shard |
 //! | `walk` | the rows that a pass visits, and their differences |
+//! | `copies` | the idempotency records that a sender may leave to another sender |
 //! | `sender` | the passes of one old shard, and their comparison |
 //! | `receiver` | the effect of the steps |
 
+mod copies;
 mod images;
 mod leases;
 mod receiver;

@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use storage::{ReadRows, StoreError};
+use storage::{Checkpoint, ReadRows, StoreError};
 use stream::passes::{StreamChange, StreamSource};
-use types::{Sharding, rows::RaftRow};
+use types::{GroupId, Sharding, rows::RaftRow};
 
+use super::copies::RecordCopies;
 use super::images::{Image, Images, RowRole, SourceView};
 use super::step::{Batch, PassChange};
 use super::walk::{RowPair, Views, Walk};
@@ -96,7 +97,8 @@ struct Outbox {
     batch_changes: usize,
     /// The digest that the shard has after all these changes.
     digest: u128,
-    /// The part of that digest for idempotency records that the old shard no longer has.
+    /// The part of that digest for idempotency records that the old shard no longer has, less the digest of those that
+    /// it has left to another sender.
     forgotten: u128,
     /// The digest of the rows that a comparison has read so far.
     scanned: u128,
@@ -126,6 +128,7 @@ impl Outbox {
 pub struct Sender {
     id: u64,
     images: Images,
+    copies: RecordCopies,
     view: SourceView,
     /// The view of the pass before, until the current pass has visited all its rows.
     old: Option<SourceView>,
@@ -149,6 +152,7 @@ impl Sender {
         Sender {
             id,
             images: Images { from, to, dropped, streams, earlier_pause },
+            copies: RecordCopies::new(view.group, from),
             open_ms: earlier_pause.map_or(0, |_| view.clock_ms),
             view,
             old: None,
@@ -219,6 +223,17 @@ impl Sender {
         self.images.streams.follow_clock(self.view.rows(), first_shard_ms)
     }
 
+    /// Whether the current work is shorter with a [witness](Sender::set_witness).
+    pub fn wants_witness(&self) -> bool {
+        self.progress.kind == PassKind::First && self.copies.may_exist()
+    }
+
+    /// Takes the rows of any new shard of this reshard, or releases them. The first pass leaves out the idempotency
+    /// records that they have.
+    pub fn set_witness(&mut self, witness: Option<(Checkpoint, GroupId)>) {
+        self.copies.witness = witness;
+    }
+
     /// Visits up to `rows` rows. It stops earlier once this many batches are complete.
     pub fn work(&mut self, rows: u64, batches: usize) -> Result<(), PassError> {
         if let Some(dirty_keys) = self.unplanned.take() {
@@ -231,7 +246,7 @@ impl Sender {
             }
             match self.walk.next(&self.images, Views { old: self.old.as_ref(), new: &self.view })? {
                 Some(pair) => self.visit(pair)?,
-                None => self.end()?,
+                None => self.end_walk()?,
             }
         }
         Ok(())
@@ -259,6 +274,10 @@ impl Sender {
     fn visit(&mut self, RowPair { key, old, new, owner, is_dirty }: RowPair) -> Result<(), PassError> {
         let role = RowRole::of(&key).0;
         let is_scan = self.progress.kind == PassKind::Comparison;
+        let is_first = self.progress.kind == PassKind::First;
+        if is_first && role == RowRole::IdempotencyRecord && !self.copies.is_due(&key) {
+            return Ok(());
+        }
         self.progress.rows += 1;
         self.progress.rows_planned = self.progress.rows_planned.max(self.progress.rows);
         if role == RowRole::Key && !is_scan {
@@ -278,6 +297,17 @@ impl Sender {
             for (shard, change) in after {
                 let outbox = &mut self.outboxes[shard as usize];
                 outbox.scanned = outbox.scanned.wrapping_add(change.digest());
+            }
+            return Ok(());
+        }
+        if is_first
+            && let Some((_, change)) = after.first()
+            && self.copies.is_witnessed(change)?
+        {
+            let digest = change.digest();
+            for (shard, _) in &after {
+                let outbox = &mut self.outboxes[*shard as usize];
+                outbox.forgotten = outbox.forgotten.wrapping_sub(digest);
             }
             return Ok(());
         }
@@ -325,7 +355,11 @@ impl Sender {
         Ok(pieces.concat().split_off(sent_bytes.min(block.bytes as usize)))
     }
 
-    fn end(&mut self) -> Result<(), PassError> {
+    fn end_walk(&mut self) -> Result<(), PassError> {
+        if self.progress.kind == PassKind::First && self.copies.turn_to_rest() {
+            self.walk.plan_records();
+            return Ok(());
+        }
         match self.progress.kind {
             PassKind::Comparison => {
                 let differs =

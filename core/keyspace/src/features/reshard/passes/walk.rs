@@ -81,10 +81,17 @@ impl Walk {
         self.tasks.len() as u64
     }
 
-    /// Plans a visit of all rows.
+    /// Plans a visit of the idempotency records.
+    pub fn plan_records(&mut self) {
+        let kind = RaftRow::IdempotencyKey;
+        self.tasks.extend(ranges(vec![(kind.key(&[]), kind.end())], false, None));
+    }
+
+    /// Plans a visit of all rows that have an image. The records come first, so that a witness has them early.
     pub fn plan_all(&mut self) {
+        self.plan_records();
         let keys = (Vec::new(), RESERVED_KEY_PREFIX.to_vec());
-        let reserved = RowRole::SCANNED.map(|kind| (kind.key(&[]), kind.end()));
+        let reserved = [RaftRow::Lease, RaftRow::Stream].map(|kind| (kind.key(&[]), kind.end()));
         self.tasks.extend(ranges([keys].into_iter().chain(reserved).collect(), false, None));
     }
 

@@ -1,0 +1,98 @@
+//! The work of a live reshard's passes.
+
+use std::sync::Arc;
+
+use keyspace::idempotency::{Retention, Summary};
+use keyspace::reshard::DroppedData;
+use keyspace::reshard::passes::{PassChange, PassStep, Sender, SenderSetup, SourceView, StepVerdict};
+use keyspace::{Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, Restore, Terms, apply, entry};
+use storage::{MemFiles, ReadRows, Store, StoreOptions};
+use types::{GroupId, LogPosition, Now, Sharding, limits::SHARDS_MAX};
+
+const OLD: GroupId = GroupId(SHARDS_MAX as u64);
+const NEW: GroupId = GroupId(2 * SHARDS_MAX as u64);
+const FROM: Sharding = Sharding::xxh3(4);
+const TO: Sharding = Sharding::xxh3(3);
+const NOW: Now = Now { mono_ms: 1, wall_ms: 1 };
+
+/// Records that all old shards hold, and records that each holds alone.
+const COPIED: u64 = 2_000;
+const OWN: u64 = 50;
+/// Each old shard also has one key in common with the others, for another request.
+const DISTINCT: u64 = COPIED + FROM.shards as u64 * (OWN + 1);
+
+fn run(store: &mut Store, group: GroupId, terms: &Terms, command: &Command) -> Effect {
+    let position = LogPosition { index: store.state(group).applied_index + 1, term: 1 };
+    apply(store, group, position, &entry::encode_entry(terms, command)).unwrap().unwrap()
+}
+
+/// Leaves a record, and no key.
+fn delete_once(store: &mut Store, group: GroupId, name: &str, key: &str) {
+    let once = IdempotencyTerms {
+        key: IdempotencyKey::new(name.as_bytes().to_vec()).unwrap(),
+        elapsed_ms: 0,
+        retention: Retention { ttl_ms: u64::MAX, keys_max: u64::MAX, automatic: None },
+    };
+    run(store, group, &Terms::from(once), &Command::Delete { key: key.into(), expect: Expect::Anything });
+}
+
+/// Applies a sender's complete batches, and returns the number of their records.
+fn deliver(store: &mut Store, sender: &mut Sender) -> u64 {
+    let terms = Terms { sharding: Some(TO), now: Some(NOW), clock_ms: Some(1), ..Terms::default() };
+    let mut records = 0;
+    while let Some((shard, batch)) = sender.batches(1, 1).pop() {
+        records += batch.changes.iter().filter(|it| matches!(it, PassChange::Record { .. })).count() as u64;
+        let command = Command::Restore { shard, restore: Restore::Pass(PassStep::Batch(batch)) };
+        let effect = run(store, NEW.shard(shard), &terms, &command);
+        let Effect::Done { outcome, .. } = &effect else { panic!("{effect:?}") };
+        assert_eq!(StepVerdict::of(outcome), StepVerdict::Applied);
+        sender.confirm(shard);
+    }
+    records
+}
+
+/// Runs the first passes side by side, and then the comparisons. Returns the records that each new shard was sent.
+fn copy(has_witness: bool) -> u64 {
+    let mut store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
+    let mut senders = Vec::new();
+    for shard in 0..FROM.shards {
+        let group = OLD.shard(shard);
+        (0..COPIED).for_each(|number| delete_once(&mut store, group, &format!("copied-{number}"), "k"));
+        (0..OWN).for_each(|number| delete_once(&mut store, group, &format!("own-{shard}-{number}"), "k"));
+        delete_once(&mut store, group, "common", &format!("k{shard}"));
+        let setup = SenderSetup { id: 1, dropped: DroppedData::default(), batch_changes: 16 };
+        senders.push(Sender::new(setup, SourceView::take(&mut store, group, NOW, 1).unwrap(), FROM, TO));
+    }
+    let mut sent = 0;
+    while senders.iter().any(|sender| !sender.progress().is_done) {
+        if let Some(job) = store.begin_checkpoint() {
+            store.finish_checkpoint(job.run().unwrap());
+        }
+        for sender in &mut senders {
+            sender.set_witness(has_witness.then(|| (store.checkpoint_of(&[NEW]), NEW)));
+            sender.work(256, usize::MAX).unwrap();
+            sent += deliver(&mut store, sender);
+        }
+    }
+    for sender in &mut senders {
+        sender.begin_comparison();
+        sender.work(u64::MAX, usize::MAX).unwrap();
+        assert!(sender.progress().is_compared);
+    }
+    for shard in 0..TO.shards {
+        assert_eq!(Summary::of(&store, NEW.shard(shard)).unwrap().keys(), DISTINCT, "new shard {shard}");
+    }
+    sent / u64::from(TO.shards)
+}
+
+#[test]
+fn a_record_that_all_old_shards_hold_is_sent_about_once() {
+    let sent = copy(true);
+    // The last records of each share still wait in an incomplete batch when the other senders look for them.
+    assert!(sent < DISTINCT + DISTINCT / 8, "{sent} records were sent for {DISTINCT}");
+}
+
+#[test]
+fn a_sender_without_a_witness_sends_all_its_records() {
+    assert_eq!(copy(false), u64::from(FROM.shards) * (COPIED + OWN + 1));
+}
