@@ -198,6 +198,7 @@ pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<
         let items: usize = found.marks.iter().flat_map(|mark| &mark.baseline).map(|it| it.items()).sum();
         items_left -= items;
         store.forget(group);
+        store.free_forgotten();
         if found.last_index > 0 {
             raft_groups.insert(group, found);
         }

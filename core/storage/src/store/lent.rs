@@ -58,6 +58,7 @@ impl Store {
                 },
                 lent: Some(groups.clone()),
                 active,
+                forgotten: Vec::new(),
                 frozen: self.frozen.clone(),
                 installing: self.installing.clone(),
                 skipped_deletions: None,

@@ -93,6 +93,9 @@ pub struct Store {
     /// Rows of the last checkpoint. `None` only within [`Store::compact`], and after it failed.
     view: Option<Arc<View>>,
     active: Memtable,
+    /// The changes of [forgotten](Store::forget) groups. The next [`ReclaimJob`] frees them, since that would stall
+    /// the node's loop.
+    forgotten: Vec<Memtable>,
     /// The only groups of a [lent](Store::lend) store.
     lent: Option<Vec<GroupId>>,
     /// Zero unless this store is lent.
@@ -155,6 +158,7 @@ impl Store {
             slot: Arc::new(Slot::new(engine, options)),
             view: Some(view),
             active: Memtable::default(),
+            forgotten: Vec::new(),
             lent: None,
             elsewhere: ExternalUsage::default(),
             frozen: None,
@@ -418,11 +422,16 @@ impl Store {
         assert_eq!(self.applying, None, "a group is forgotten between entries");
         self.segments.release(group);
         self.end_notes(group);
-        self.active.remove_group(group);
+        self.forgotten.push(self.active.remove_group(group));
         if let Some(frozen) = &mut self.frozen {
             frozen.void.insert(group);
         }
         self.check_invariants();
+    }
+
+    /// Frees the changes of forgotten groups, for a caller that runs no [`ReclaimJob`].
+    pub fn free_forgotten(&mut self) {
+        self.forgotten.clear();
     }
 
     /// Begins to free unused space in the state file. With `asked`, any gain is enough. The copy leaves

@@ -1,12 +1,16 @@
 //! Background work in short jobs, outside the node's loop: the removal of a deleted group, and the merges of runs.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt, mem,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use types::GroupId;
 
 use super::{
     Store,
     engine::{ROW_REWRITE_BYTES, on_reserve},
+    memtable::Memtable,
     runs::{self, MergeOrder, Sizes, WasteLimit},
     shrink::Slot,
     view::View,
@@ -23,6 +27,7 @@ const REMOVED_ROWS_ON_RESERVE: u64 = 128;
 pub struct ReclaimJob {
     slot: Arc<Slot>,
     segments: Arc<SegmentFiles>,
+    forgotten: Mutex<Vec<Memtable>>,
     work: Work,
     number: u64,
 }
@@ -49,6 +54,8 @@ impl ReclaimJob {
     /// A [shortage](StoreError::is_shortage) if nothing was changed: then call [`Store::abort_reclaim`]. Every other
     /// error is final.
     pub fn run(&self) -> Result<ReclaimDone, StoreError> {
+        // These changes may refer to files, which become unused with them.
+        self.forgotten.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let engine = self.slot.engine();
         engine.directory.remove_unused()?;
         let (group, sizes) = match &self.work {
@@ -132,7 +139,8 @@ impl Store {
     fn begin_work(&mut self, work: Work) -> ReclaimJob {
         let number = self.next_job();
         self.reclaiming = Some((number, if let Work::Remove(group, _) = work { Some(group) } else { None }));
-        ReclaimJob { slot: self.slot.clone(), segments: self.segments.clone(), work, number }
+        let forgotten = Mutex::new(mem::take(&mut self.forgotten));
+        ReclaimJob { slot: self.slot.clone(), segments: self.segments.clone(), forgotten, work, number }
     }
 
     /// Ends a job. Returns the group that it has removed, if any.

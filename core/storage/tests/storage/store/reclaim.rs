@@ -1,6 +1,6 @@
 //! Deleted groups: their rows and files are removed, and no checkpoint brings them back.
 
-use storage::{Files, MemFiles, ReadRows, STATE_FILE};
+use storage::{Files, MemFiles, ReadRows, STATE_FILE, work::StoreWork};
 use types::GroupId;
 
 use super::support::{checkpoint, fill, open, read, remove};
@@ -25,6 +25,30 @@ fn a_group_goes_with_its_files_and_no_other_group_changes() {
     assert!(read(&store, GONE).unwrap().rows.is_empty());
     assert_eq!(read(&store, OTHER).unwrap(), other);
     assert_eq!(store.scrub(OTHER).unwrap(), other.state.state_hash);
+}
+
+/// Removes a group of this many entries. Returns its size, and the rows that the removal has written, looked up and
+/// scanned.
+fn cost_of_removal(entries: u64) -> (u64, [u64; 3]) {
+    let work = || [StoreWork::RowWritten, StoreWork::Lookup, StoreWork::RowScanned].map(StoreWork::total);
+    let files = MemFiles::new();
+    let mut store = open(&files).unwrap();
+    fill(&mut store, GONE, entries, 1);
+    checkpoint(&mut store).unwrap();
+    let (bytes, before) = (store.run_bytes(), work());
+    remove(&mut store, GONE);
+    let unlinked = store.begin_merge().expect("the files are unused").run().unwrap();
+    store.finish_reclaim(unlinked);
+    let after = work();
+    assert_eq!(files.list().unwrap(), [STATE_FILE], "two jobs remove a group of any size");
+    (bytes, std::array::from_fn(|kind| after[kind] - before[kind]))
+}
+
+#[test]
+fn the_removal_of_a_group_visits_none_of_its_rows() {
+    let [(small, small_work), (large, large_work)] = [300, 2_400].map(cost_of_removal);
+    assert!(large > 3 * small, "{small} and {large} bytes");
+    assert_eq!(large_work, small_work);
 }
 
 /// Changes since the last checkpoint are dropped with the group, even if the checkpoint that contained them fails.
