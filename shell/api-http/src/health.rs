@@ -135,8 +135,12 @@ fn problem(
         Impairment::Silent => format!("replicas are silent; restore {culprits}"),
         Impairment::Lag => format!("replicas lag; let {culprits} catch up"),
     };
-    let message =
-        format!("keyspace {}: {served}, because {cause}", types::describe_shards(keyspace, &shards));
+    let subject = if keyspace == node::META_NAME {
+        "the cluster's metadata".to_owned()
+    } else {
+        format!("keyspace {}", types::describe_shards(keyspace, &shards))
+    };
+    let message = format!("{subject}: {served}, because {cause}");
     ShardProblem {
         shards,
         state,
