@@ -114,7 +114,9 @@ impl Query {
         match self {
             Query::Get { key } | Query::Value { key, .. } => Ok(Placement::One(sharding.shard_of(key))),
             Query::Range { .. } if shards == 1 => Ok(Placement::One(0)),
-            Query::Range { .. } => Ok(Placement::All),
+            Query::Range { range, .. } => {
+                Ok(range.shard_of_run(sharding).map_or(Placement::All, Placement::One))
+            }
             Query::Count { .. } if shards == 1 => Ok(Placement::One(0)),
             Query::Count { range, .. } => Err(not_of_one(range, shards, "a count")),
             Query::Stream(_) => Ok(Placement::One(0)),

@@ -1,5 +1,6 @@
 //! The shards of ranges, and the errors of requests that name shards or their revisions.
 
+use types::limits::RUN_KEY_PREFIX;
 use types::shard::{NO_REVISION, has_tag};
 use types::{ErrorCode, NodeId, Problem, Reason, Sharding, phrases::BEFORE_HOLDERS};
 
@@ -25,6 +26,13 @@ impl KeyRange {
     /// The shard of a range that is one key, or has a tag.
     pub(crate) fn only_shard(&self, sharding: Sharding) -> Option<u32> {
         if self.is_one_key() { Some(sharding.shard_of(&self.start)) } else { self.tagged_shard(sharding) }
+    }
+
+    /// The shard of a range within one run of a durable function. A client's list gets a position in all shards, even with
+    /// a tag, and is empty if it starts among these keys.
+    pub(crate) fn shard_of_run(&self, sharding: Sharding) -> Option<u32> {
+        let is_of_runs = self.start.starts_with(&RUN_KEY_PREFIX) && self.start < *self.end.as_ref()?;
+        if is_of_runs { self.tagged_shard(sharding) } else { None }
     }
 
     /// The shard of all keys in the range, if they share a prefix with a whole tag.

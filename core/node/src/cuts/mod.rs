@@ -47,7 +47,10 @@ pub(crate) fn has_cuts(keyspace: &Keyspace) -> bool {
 pub(crate) fn needs_task<'a>(directory: &'a Directory, request: &Request) -> Option<&'a Keyspace> {
     let keyspace = directory.get(&request.keyspace).filter(|keyspace| keyspace.contract.shards > 1)?;
     let spans_shards = match &request.op {
-        Op::Query(Query::Range { .. }) => request.options.shard.is_none(),
+        Op::Query(query @ Query::Range { .. }) => {
+            request.options.shard.is_none()
+                && matches!(query.placement(keyspace.contract.sharding()), Ok(keyspace::Placement::All))
+        }
         Op::Query(query @ Query::Txn(_)) => {
             request.options.may_cross
                 && request.options.fence.is_none()

@@ -42,7 +42,7 @@ impl Store for Outage<'_> {
 
     async fn read(&self, query: Query) -> Result<QueryAnswer, Problem> {
         match (self, query.placement(SHARDING)?) {
-            (Outage::Known(_), Placement::One(1)) => Err(no_quorum()),
+            (Outage::Known(_), Placement::One(1) | Placement::All) => Err(no_quorum()),
             _ => self.world().read(query).await,
         }
     }
@@ -74,6 +74,26 @@ fn a_stopped_shard_snoozes_its_wakeups_while_other_runs_end() {
     let results = done(runs::results(&outage, "order", &ids)).unwrap();
     assert_eq!((results.runs.len(), results.missing.len()), (1, 0));
     assert_eq!((&results.runs[0].0.id, results.runs[0].0.state), (&ids[0], State::Completed));
+}
+
+#[test]
+fn a_run_with_steps_and_children_needs_only_its_own_shard() {
+    let (world, id) = (World::new(), id_in(0));
+    world.start("order", &id);
+    let (job, _) = world.begin("order");
+    let child = runs::NewStep { function: Some("mail".to_owned()), ..step(StepKind::Child, "receipt") };
+    world.commit(&job, with(child));
+    world.leave(&job, with(step(StepKind::Wait, "address")));
+
+    let outage = Outage::Known(&world);
+    assert_eq!(done(runs::show(&outage, "order", &id, None)).unwrap().steps.len(), 2);
+    assert!(done(runs::cancel(&outage, "order", &id)).unwrap().0);
+    assert_eq!(world.state("mail", &format!("{id}~order~receipt")), State::Cancelled);
+    let job = world.take_one("order");
+    let reply = done(runs::work(&outage, "order", vec![job.claim()])).unwrap().remove(0).unwrap();
+    assert_eq!((reply.verdict, reply.steps.len()), (Verdict::Continue, 2));
+    world.leave(&job, ending(raising("cancelled", None)));
+    assert!(done(runs::delete(&outage, "order", &id)).unwrap());
 }
 
 #[test]
