@@ -27,6 +27,14 @@ pub const UNDO_PREFIX: &str = "undo:";
 pub const RUNS_MAX: usize = 1_000;
 /// Most steps of one commit.
 pub const COMMIT_STEPS_MAX: usize = 128;
+/// Longest name of a function, a step or a signal, in bytes.
+pub const RUN_NAME_BYTES_MAX: usize = 128;
+/// Largest value of a step, in bytes.
+pub const STEP_BYTES_MAX: usize = 1024 * 1024;
+/// Largest progress of a run, in bytes.
+pub const PROGRESS_BYTES_MAX: usize = 1_024;
+/// Length up to which a run or a step keeps an error, in bytes.
+pub const ERROR_BYTES_MAX: usize = 2_048;
 /// Size of unsent values and inputs from which a worker commits them at once, in bytes. A commit then always fits into
 /// one transaction.
 pub const UNSENT_BYTES_MAX: usize = 256 * 1024;

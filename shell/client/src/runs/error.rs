@@ -8,14 +8,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::RunStatus;
 use crate::{
     Code, Error,
+    api::runs::{ERROR_BYTES_MAX, STEP_BYTES_MAX},
     error::describe,
     jobs::{is_outage, panic_text},
 };
-
-/// A node keeps no more of an error.
-const ERROR_BYTES_MAX: usize = 2_048;
-/// The node's limit on a step's value.
-const STEP_BYTES_MAX: usize = 1024 * 1024;
 
 /// The future of a function or a step, whose value is JSON text.
 pub(super) type ValueFuture<'a> = BoxFuture<'a, Result<String, RunError>>;

@@ -22,8 +22,8 @@ use super::{
 use crate::{
     Applied, Code, Error,
     api::runs::{
-        COMMIT_STEPS_MAX, ClaimedRun, NewStep, RunClaim, RunCommit, RunOperation, RunOutcome, RunVerdict,
-        UNSENT_BYTES_MAX,
+        COMMIT_STEPS_MAX, ClaimedRun, NewStep, PROGRESS_BYTES_MAX, RunClaim, RunCommit, RunOperation,
+        RunOutcome, RunVerdict, UNSENT_BYTES_MAX,
     },
     client::lock,
     jobs::Job,
@@ -33,8 +33,6 @@ use crate::{
 const TICK: Duration = Duration::from_millis(400);
 /// The wait of a job whose run has another state than this worker knows. The next claim reads that state.
 const CLAIM_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// The node's limit.
-const PROGRESS_BYTES_MAX: usize = 1_024;
 
 /// The result of the job, which ends the execution.
 #[derive(Clone, Debug)]

@@ -16,14 +16,11 @@ use super::{
 };
 use crate::{
     Error, Transaction,
-    api::runs::{NewStep, UNDO_PREFIX},
+    api::runs::{NewStep, RUN_NAME_BYTES_MAX, UNDO_PREFIX},
     streams::milliseconds,
     traced_records::traced,
     transaction::StepTransaction,
 };
-
-/// The node's limit.
-const NAME_BYTES_MAX: usize = 128;
 
 type PlainBody<'a> = Box<dyn FnOnce(Step) -> ValueFuture<'a> + Send + 'a>;
 type TransactionBody<'a> = Box<dyn FnMut(Transaction) -> ValueFuture<'a> + Send + 'a>;
@@ -332,14 +329,14 @@ pub(super) fn rejected(error: &Error) -> ValueFuture<'static> {
 /// A node would refuse only the record, after the step's effect.
 fn check_name(name: &str) -> Result<(), Error> {
     let is_plain = !name.contains(char::is_control) && !name.starts_with(UNDO_PREFIX);
-    if is_plain && (1..=NAME_BYTES_MAX).contains(&name.len()) {
+    if is_plain && (1..=RUN_NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(());
     }
-    let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+    let shown = &name[..name.floor_char_boundary(RUN_NAME_BYTES_MAX)];
     Err(Error::invalid(
         format!("{shown:?} is not a valid name of a step"),
         format!(
-            "use 1 to {NAME_BYTES_MAX} bytes without control characters that do not begin with {UNDO_PREFIX}"
+            "use 1 to {RUN_NAME_BYTES_MAX} bytes without control characters that do not begin with {UNDO_PREFIX}"
         ),
     ))
 }

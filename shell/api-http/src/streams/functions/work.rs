@@ -22,6 +22,10 @@ use crate::{
 const _: () = {
     assert!(api::RUNS_MAX == runs::limits::RUNS_MAX);
     assert!(api::COMMIT_STEPS_MAX == runs::limits::COMMIT_STEPS_MAX);
+    assert!(api::RUN_NAME_BYTES_MAX == runs::limits::RUN_NAME_BYTES_MAX);
+    assert!(api::STEP_BYTES_MAX == runs::limits::STEP_BYTES_MAX);
+    assert!(api::PROGRESS_BYTES_MAX == runs::limits::PROGRESS_BYTES_MAX);
+    assert!(api::ERROR_BYTES_MAX == runs::limits::ERROR_BYTES_MAX);
 };
 
 /// `POST functions/{function}/work`.
