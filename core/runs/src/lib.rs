@@ -43,7 +43,7 @@ pub use inspect::{all_functions, counts, list, results, show};
 pub use keys::{digest_in, digest_of, ended_range, tag_of};
 pub use model::*;
 pub use queue::{QUEUE_PREFIX, declare, functions, queue_name};
-pub use removal::delete;
+pub use removal::{delete, force_delete};
 pub use search::Search;
 pub use start::{start, start_in_txn};
 pub use store::{Store, is_shard_stopped};

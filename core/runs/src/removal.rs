@@ -1,8 +1,8 @@
 //! The deletion of runs.
 //!
-//! A run that has begun is never deleted before its end, since it may have steps to undo. One that was cancelled before it
-//! began is deleted on request, even if a full quota had no room for its end. A run goes only after its descendants, so
-//! each child has its parent, and a new run with the same ID meets no old child.
+//! Only force deletes a run that has begun before its end, since it may have steps to undo. No deletion adds bytes, so a
+//! full quota refuses none. A run goes only after its descendants, so each child has its parent, and a new run with the
+//! same ID meets no old child.
 
 use types::{ErrorCode, Problem};
 
@@ -13,15 +13,22 @@ use crate::ends::{End, finish};
 use crate::inspect::children_of;
 use crate::keys::{Part, RunKeys};
 use crate::limits::check_function;
+use crate::queue::stop_timer;
 
-/// The bound of an operator's deletion.
-const ON_REQUEST: u64 = u64::MAX;
+/// The runs that a deletion may remove.
+#[derive(Clone, Copy)]
+pub(crate) enum Reach {
+    /// Those that have ended before this time, in milliseconds since 1970.
+    EndedBefore(u64),
+    /// Those that have ended, or were cancelled before they began. A full quota may have had no room for that end.
+    Ended,
+    All,
+}
 
 /// The conditions of a deletion.
 #[derive(Clone, Copy)]
 pub(crate) struct Terms {
-    /// The time before which the run must have ended, or [`ON_REQUEST`].
-    pub ended_before_ms: u64,
+    pub reach: Reach,
     /// Number of the run's children that are known to be deleted.
     pub cleared: u32,
     /// Whether the run is only checked.
@@ -42,15 +49,28 @@ pub(crate) enum Removal {
 /// # Errors
 /// `CONFLICT` if any of these runs is unfinished.
 pub async fn delete<S: Store>(store: &S, function: &str, id: &str) -> Result<bool, Problem> {
+    delete_named(store, function, id, Reach::Ended).await
+}
+
+/// Deletes a run with its descendants, in any state and without their undo steps. Returns whether it existed. The next
+/// commit of a worker is fenced.
+///
+/// # Errors
+/// Those of the store. Some descendants may be deleted then.
+pub async fn force_delete<S: Store>(store: &S, function: &str, id: &str) -> Result<bool, Problem> {
+    delete_named(store, function, id, Reach::All).await
+}
+
+async fn delete_named<S: Store>(store: &S, function: &str, id: &str, reach: Reach) -> Result<bool, Problem> {
     check_function(function)?;
     let mut deleted = 0;
-    let kept = delete_tree(store, RunKeys::of(function, id), ON_REQUEST, &mut deleted).await;
+    let kept = delete_tree(store, RunKeys::of(function, id), reach, &mut deleted).await;
     let problem = match kept {
         Ok(None) => return Ok(deleted > 0),
         Ok(Some(id)) => Problem::not_applied(
             ErrorCode::Conflict,
             format!("the run {id:?} has not ended"),
-            "cancel that run, and wait for its end",
+            "cancel that run and wait for its end, or force the deletion, which undoes no steps",
         ),
         Err(problem) => problem,
     };
@@ -67,11 +87,11 @@ enum Task {
 pub(crate) async fn delete_tree<S: Store>(
     store: &S,
     root: RunKeys,
-    ended_before_ms: u64,
+    reach: Reach,
     deleted: &mut u64,
 ) -> Result<Option<String>, Problem> {
     // The trial finds an unfinished descendant before any of its relatives is gone.
-    let trial = Terms { ended_before_ms, cleared: 0, is_trial: true };
+    let trial = Terms { reach, cleared: 0, is_trial: true };
     match walk(store, root.clone(), trial, &mut 0).await? {
         None => walk(store, root, Terms { is_trial: false, ..trial }, deleted).await,
         kept => Ok(kept),
@@ -112,13 +132,15 @@ pub(crate) fn remove(draft: &mut Draft<'_>, keys: &RunKeys, terms: &Terms) -> Pl
     let Some(mut run) = draft.run(keys)? else { return Ok(Removal::Absent) };
     let header = &run.header;
     let has_ended = header.state.has_ended();
-    let may_go = if terms.ended_before_ms == ON_REQUEST {
-        has_ended || header.is_cancelled && header.version.is_none()
-    } else {
-        // The counter saves each sweep the walk to an unfinished child.
-        let has_open_child =
-            header.children > 0 && draft.number(&keys.part(Part::Ended))? < i64::from(header.children);
-        has_ended && header.ended_ms < terms.ended_before_ms && !has_open_child
+    let may_go = match terms.reach {
+        Reach::All => true,
+        Reach::Ended => has_ended || header.is_cancelled && header.version.is_none(),
+        Reach::EndedBefore(time_ms) => {
+            // The counter saves each sweep the walk to an unfinished child.
+            let has_open_child =
+                header.children > 0 && draft.number(&keys.part(Part::Ended))? < i64::from(header.children);
+            has_ended && header.ended_ms < time_ms && !has_open_child
+        }
     };
     if !may_go {
         return Ok(Removal::Kept(header.name.id.clone()));
@@ -128,6 +150,8 @@ pub(crate) fn remove(draft: &mut Draft<'_>, keys: &RunKeys, terms: &Terms) -> Pl
     }
     if !terms.is_trial {
         if !has_ended {
+            stop_timer(draft, &mut run);
+            run.header.is_cancelled = true;
             // A parent must learn of the end. That report is smaller than the keys of the child.
             finish(draft, &mut run, End::Unwound)?;
         }

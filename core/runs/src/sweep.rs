@@ -14,7 +14,7 @@ use crate::ends::{End, finish};
 use crate::keys::{RunKeys, in_state_before};
 use crate::queue::queue_name;
 use crate::records::Failure;
-use crate::removal::{Removal, Terms, delete_tree, remove};
+use crate::removal::{Reach, Removal, Terms, delete_tree, remove};
 use crate::store::{Listing, page};
 use crate::{Function, State, Store, Swept};
 
@@ -52,7 +52,7 @@ async fn delete_old<S: Store>(
     ended_before_ms: u64,
     swept: &mut Swept,
 ) -> Result<(), Problem> {
-    let terms = Terms { ended_before_ms, cleared: 0, is_trial: false };
+    let terms = Terms { reach: Reach::EndedBefore(ended_before_ms), cleared: 0, is_trial: false };
     for state in [State::Completed, State::Cancelled, State::Failed] {
         let mut range = in_state_before(function, state, ended_before_ms);
         loop {
@@ -64,7 +64,7 @@ async fn delete_old<S: Store>(
                 match removal {
                     Removal::Deleted => swept.deleted += 1,
                     Removal::HasChildren(_) => {
-                        delete_tree(store, keys, ended_before_ms, &mut swept.deleted).await?;
+                        delete_tree(store, keys, terms.reach, &mut swept.deleted).await?;
                     }
                     Removal::Absent | Removal::Kept(_) => {}
                 }

@@ -68,7 +68,7 @@ fn a_waiting_run_outlasts_deletions_and_the_retention() {
 }
 
 #[test]
-fn under_a_full_quota_runs_are_cancelled_and_unstarted_ones_deleted() {
+fn under_a_full_quota_runs_are_cancelled_and_deleted() {
     let world = World::new();
     world.start("order", "sleeps");
     world.leave(&world.begin("order").0, delayed(StepKind::Sleep, "nap", HOUR_MS));
@@ -96,7 +96,10 @@ fn under_a_full_quota_runs_are_cancelled_and_unstarted_ones_deleted() {
             ErrorCode::Conflict,
             "it may have undos"
         );
+        assert!(done(runs::force_delete(&world, "order", begun)).unwrap());
     }
+    assert_eq!((world.keys(), world.has_timer()), (0, false));
+    assert_eq!(code(world.send(&parent, parent.commit(value("late", "1")))), ErrorCode::Fenced);
 }
 
 #[test]

@@ -249,6 +249,19 @@ pub struct RunRequest {
     pub id: String,
 }
 
+/// The deletion of a run and its descendants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct RunDeletion {
+    /// The run's ID.
+    #[schemars(extend("example" = "17"))]
+    pub id: String,
+    /// Whether unfinished runs are deleted too. Their steps are not undone.
+    #[serde(default)]
+    pub force: bool,
+}
+
 /// A signal to a run. Only the first signal of a name counts, and it may arrive before the run waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -102,10 +102,22 @@ steps do not run again. Exit code 4 if the run has undone steps, has completed, 
     #[command(after_help = "\
 Examples:
   quorate runs delete order 17
+  quorate runs delete order 17 --force     if no worker or no quota is left for its end
 
 Exit code 4 if the run or a child is unfinished: cancel it first. Ended runs are also deleted after
 the retention of the stream _runs.FUNCTION, which is 7 days by default.")]
-    Delete(NamedRun),
+    Delete(DeleteRun),
+}
+
+/// `quorate runs delete`.
+#[derive(Clone, Debug, Args)]
+pub struct DeleteRun {
+    /// The run.
+    #[command(flatten)]
+    pub run: NamedRun,
+    /// Also delete unfinished runs, without undoing their steps
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// One run.

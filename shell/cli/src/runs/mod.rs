@@ -19,7 +19,7 @@ use serde_json::json;
 use crate::{
     args::{
         Connection,
-        runs::{AwaitRun, ListRuns, NamedRun, RunsCommand, SignalRun, StartRun},
+        runs::{AwaitRun, DeleteRun, ListRuns, NamedRun, RunsCommand, SignalRun, StartRun},
     },
     failure::{Exit, Failure, note},
     jobs::{command_line, shell_word},
@@ -207,9 +207,10 @@ async fn resume(args: &NamedRun, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn delete(args: &NamedRun, json: bool) -> Result<(), Failure> {
+async fn delete(DeleteRun { run: args, force }: &DeleteRun, json: bool) -> Result<(), Failure> {
     let (remote, function) = open(args)?;
-    let result = remote.change(function.delete(&args.id)).await?;
+    let call = if *force { function.force_delete(&args.id) } else { function.delete(&args.id) };
+    let result = remote.change(call).await?;
     if !result.changed {
         return Err(missing(args, "; nothing was changed"));
     }

@@ -200,6 +200,11 @@ impl Function {
         self.change_run("/delete", id)
     }
 
+    /// Deletes a run and its descendants, even if they are unfinished. Their steps are not undone.
+    pub fn force_delete(&self, id: &str) -> WriteCall<RunChanged> {
+        self.post("/delete", &json!({"id": id, "force": true}), answers::json)
+    }
+
     /// Brings the deadlines of all waiting runs nearer. Tests use it through their server.
     pub(crate) fn advance_time(&self, by: Duration) -> WriteCall<TimeAdvanced> {
         let request = json!({"by_ms": milliseconds(by)});

@@ -102,11 +102,17 @@ impl<'a> FunctionHandle<'a> {
         })
     }
 
-    /// Deletes a run and its descendants. Returns whether the run existed.
-    pub fn delete(self, id: &'a str) -> BoxFuture<'a, CallResult<bool>> {
+    /// Deletes a run and its descendants, with `force` also unfinished ones. Returns whether the run existed.
+    pub fn delete(self, id: &'a str, force: bool) -> BoxFuture<'a, CallResult<bool>> {
         Box::pin(async move {
             let call = Administration { frees_space: true, ..self.administration("delete run", Some(id)) };
-            self.administer(call, runs::delete(&self.store, self.name, id)).await
+            let deleting = async {
+                match force {
+                    true => runs::force_delete(&self.store, self.name, id).await,
+                    false => runs::delete(&self.store, self.name, id).await,
+                }
+            };
+            self.administer(call, deleting).await
         })
     }
 

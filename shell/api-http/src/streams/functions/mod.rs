@@ -12,8 +12,8 @@ use gateway::{
 };
 use quorate_api::{
     runs::{
-        AdvanceRequest, FunctionDeclared, FunctionList, RUNS_MAX, ResultsRequest, RunChanged, RunDetails,
-        RunOperations, RunOutcomes, RunPage, RunRequest, RunResults, RunsStarted, SignalRequest,
+        AdvanceRequest, FunctionDeclared, FunctionList, RUNS_MAX, ResultsRequest, RunChanged, RunDeletion,
+        RunDetails, RunOperations, RunOutcomes, RunPage, RunRequest, RunResults, RunsStarted, SignalRequest,
         StartRequest, StartedRun, TimeAdvanced,
     },
     streams::WAIT_MS_MAX,
@@ -144,13 +144,9 @@ pub(super) fn routes() -> Vec<Route> {
     )));
 
     let path = "/v1/keyspaces/{keyspace}/functions/{function}/delete";
-    routes.push(of_run(Route::new(
-        Method::POST,
-        path,
-        delete,
-        "deleteRun",
-        "Delete an ended run and its descendants",
-    )));
+    let route =
+        changing(Route::new(Method::POST, path, delete, "deleteRun", "Delete a run and its descendants"));
+    routes.push(route.body(Content::json::<RunDeletion>("")).response(200, changed()));
 
     let path = "/v1/keyspaces/{keyspace}/functions/{function}/advance";
     let summary = "Bring the deadlines of a function's waiting runs nearer, for a test";
@@ -301,10 +297,10 @@ async fn resume(state: RequestState, call: Call, body: Body) -> Result<Response,
 
 /// `POST functions/{function}/delete`.
 async fn delete(state: RequestState, call: Call, body: Body) -> Result<Response, HttpProblem> {
-    let RunRequest { id } = call.document(body).await?;
+    let RunDeletion { id, force } = call.document(body).await?;
     let (caller, name) = (caller(&state, &call)?, call.name());
     let (changed, receipt) =
-        caller.function(&name, Right::Mend).await?.delete(&id).await.map_err(repeatable)?;
+        caller.function(&name, Right::Mend).await?.delete(&id, force).await.map_err(repeatable)?;
     Ok(receipt::ok(&receipt, |receipt| RunChanged { changed, state: None, receipt }))
 }
 
