@@ -329,6 +329,8 @@ type FunctionInfo struct {
 	Queued, Running, Waiting, Completed, Failed, Cancelled int64
 	// Overdue counts the waiting runs whose time passed more than a minute ago.
 	Overdue int64
+	// Partial says that the numbers are lower bounds. The next call counts further.
+	Partial bool
 }
 
 // Functions returns the functions whose runs the caller may read, by name.

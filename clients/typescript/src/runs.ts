@@ -101,6 +101,8 @@ export interface FunctionInfo extends Record<RunState, number> {
   retentionS: number | undefined;
   /** Waiting runs whose time passed more than a minute ago. */
   overdue: number;
+  /** Whether the numbers are lower bounds. The next call counts further. */
+  partial: boolean;
 }
 
 /** The last attempt of a step has failed, or a gathered child has. A replay throws the same error. */

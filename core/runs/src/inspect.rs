@@ -15,6 +15,8 @@ use crate::{Counts, Details, Filter, Function, Results, State, Status, Step, Sto
 
 /// Size of the results at which a response is full, in bytes.
 const RESULTS_BYTES: u64 = 2 * 1024 * 1024;
+/// Most pages of one state's count in a shard. Each reads up to 16,384 keys that its replica has not counted before.
+const COUNT_PAGES_MAX: usize = 16;
 
 pub(crate) fn status_of(draft: &mut Draft<'_>, run: &Run) -> Planned<Status> {
     let header = &run.header;
@@ -233,7 +235,8 @@ pub async fn all_functions<S: Store>(store: &S) -> Result<Vec<Function>, Problem
     }
 }
 
-/// The numbers of a function's runs. They come from several reads.
+/// The numbers of a function's runs. They come from several reads, whose work is bounded. A replica remembers the ranges
+/// that it has counted, so each partial count gets further than the last.
 ///
 /// # Errors
 /// Those of the store.
@@ -241,10 +244,10 @@ pub async fn counts<S: Store>(store: &S, function: &str) -> Result<Counts, Probl
     check_function(function)?;
     let mut counts = Counts::default();
     for state in State::ALL {
-        counts.by_state[state as usize] =
-            count(store, prefix_range(&keys::by_state(function, Some(state)))).await?;
+        let range = prefix_range(&keys::by_state(function, Some(state)));
+        counts.by_state[state as usize] = count(store, range, &mut counts.is_partial).await?;
     }
-    counts.overdue = count(store, overdue(function, store.wall_ms())).await?;
+    counts.overdue = count(store, overdue(function, store.wall_ms()), &mut counts.is_partial).await?;
     Ok(counts)
 }
 
@@ -253,15 +256,20 @@ pub(crate) fn overdue(function: &str, now_ms: u64) -> KeyRange {
     keys::in_state_before(function, State::Waiting, now_ms.saturating_sub(limits::OVERDUE_MS))
 }
 
-async fn count<S: Store>(store: &S, mut range: KeyRange) -> Result<u64, Problem> {
+async fn count<S: Store>(store: &S, range: KeyRange, is_partial: &mut bool) -> Result<u64, Problem> {
     let mut total = 0;
-    loop {
-        let query = Query::Count { range: range.clone(), limit: COUNT_UNLIMITED };
-        let QueryAnswer::Count { count, next, .. } = store.read(query).await? else {
-            return Err(unexpected());
-        };
-        total += count;
-        let Some(next) = next else { return Ok(total) };
-        range.start = next;
+    for shard in 0..store.sharding().shards {
+        let mut rest = Some(range.start.clone());
+        for _ in 0..COUNT_PAGES_MAX {
+            let Some(start) = rest.take() else { break };
+            let query =
+                Query::Count { range: KeyRange { start, end: range.end.clone() }, limit: COUNT_UNLIMITED };
+            let QueryAnswer::Count { count, next, .. } = store.count_in(shard, query).await? else {
+                return Err(unexpected());
+            };
+            (total, rest) = (total + count, next);
+        }
+        *is_partial |= rest.is_some();
     }
+    Ok(total)
 }

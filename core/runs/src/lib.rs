@@ -47,5 +47,5 @@ pub use removal::{delete, force_delete};
 pub use search::Search;
 pub use start::{start, start_in_txn};
 pub use store::{Store, is_shard_stopped};
-pub use sweep::sweep;
+pub use sweep::{SweepCursor, sweep};
 pub use work::work;

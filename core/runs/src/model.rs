@@ -144,6 +144,8 @@ pub struct Counts {
     /// In the order of [`State::ALL`].
     pub by_state: [u64; 6],
     pub overdue: u64,
+    /// Whether a count has stopped early, so that the numbers are lower bounds.
+    pub is_partial: bool,
 }
 
 impl Counts {
@@ -182,7 +184,7 @@ pub struct Results {
 pub struct Swept {
     pub failed: u64,
     pub deleted: u64,
-    /// Whether the sweep has left work for the next.
+    /// Whether the sweep has left so much work that the next should follow at once.
     pub has_more: bool,
 }
 

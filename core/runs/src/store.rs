@@ -31,8 +31,13 @@ pub trait Store {
     /// Hears that a start has found this queue.
     fn note_queue(&self, _queue: &str) {}
 
-    /// Answers a query with a strong read. A count may span shards.
+    /// Answers a query with a strong read.
     fn read(&self, query: Query) -> impl Future<Output = Result<QueryAnswer, Problem>>;
+
+    /// Answers a count in one shard. The default suits only a keyspace with one shard.
+    fn count_in(&self, _shard: u32, query: Query) -> impl Future<Output = Result<QueryAnswer, Problem>> {
+        self.read(query)
+    }
 
     /// Applies a command, which may span shards. It needs no idempotency key.
     fn write(&self, command: Command) -> impl Future<Output = Result<Outcome, Problem>>;

@@ -22,6 +22,12 @@ use crate::{Function, State, Store, Swept};
 const DEAD_JOBS_MAX: usize = 100;
 /// Number of deleted runs at which a sweep ends, so that the other functions get their turns.
 const DELETED_MAX: u64 = 10_000;
+/// Number of kept runs at which a sweep ends. An ended run stays while a descendant does, which can take years.
+const KEPT_MAX: u64 = 2_000;
+
+/// The place in a function's ended runs at which the next sweep continues.
+#[derive(Debug, Default)]
+pub struct SweepCursor(Vec<u8>);
 
 /// Does a bounded part of a function's background work.
 ///
@@ -31,12 +37,13 @@ pub async fn sweep<S: Store, Q: Streams<Error = Problem>>(
     store: &S,
     streams: &Q,
     function: &Function,
+    cursor: &mut SweepCursor,
 ) -> Result<Swept, Problem> {
     let mut swept = Swept::default();
     // Deletions come first, since they free the space that the other changes may need.
     if let Some(retention_s) = function.retention_s {
         let ended_before_ms = store.wall_ms().saturating_sub(retention_s.saturating_mul(1_000));
-        delete_old(store, &function.name, ended_before_ms, &mut swept).await?;
+        delete_old(store, &function.name, ended_before_ms, cursor, &mut swept).await?;
     }
     let queue = queue_name(&function.name);
     let (jobs, _) = queue_counts(streams, &queue, &queue).await?;
@@ -50,33 +57,43 @@ async fn delete_old<S: Store>(
     store: &S,
     function: &str,
     ended_before_ms: u64,
+    SweepCursor(cursor): &mut SweepCursor,
     swept: &mut Swept,
 ) -> Result<(), Problem> {
     let terms = Terms { reach: Reach::EndedBefore(ended_before_ms), cleared: 0, is_trial: false };
+    let mut kept = 0;
+    // The states are in the order of their keys.
     for state in [State::Completed, State::Cancelled, State::Failed] {
         let mut range = in_state_before(function, state, ended_before_ms);
-        loop {
+        range.start = range.start.max(cursor.clone());
+        while range.end.as_ref().is_some_and(|end| range.start < *end) {
             let (items, next) = page(store, range.clone(), RANGE_ITEMS_MAX, Listing::Keys).await?;
             let runs: Vec<(RunKeys, Terms)> =
                 RunKeys::of_index(&items).into_iter().map(|(keys, ())| (keys, terms)).collect();
             let removals = apply_all(store, &runs, remove, Guess::Nothing).await?;
-            for ((keys, _), removal) in runs.into_iter().zip(removals) {
+            for (((keys, _), removal), item) in runs.into_iter().zip(removals).zip(items) {
                 match removal {
                     Removal::Deleted => swept.deleted += 1,
-                    Removal::HasChildren(_) => {
-                        delete_tree(store, keys, terms.reach, &mut swept.deleted).await?;
+                    Removal::HasChildren(children) => {
+                        if delete_tree(store, keys, terms.reach, &mut swept.deleted).await?.is_some() {
+                            kept += 1 + u64::from(children);
+                        }
                     }
-                    Removal::Absent | Removal::Kept(_) => {}
+                    Removal::Kept(_) => kept += 1,
+                    Removal::Absent => {}
                 }
-            }
-            swept.has_more = swept.deleted >= DELETED_MAX;
-            if swept.has_more {
-                return Ok(());
+                *cursor = item.key;
+                cursor.push(0);
+                swept.has_more = swept.deleted >= DELETED_MAX;
+                if swept.has_more || kept >= KEPT_MAX {
+                    return Ok(());
+                }
             }
             let Some(next) = next else { break };
             range.start = next;
         }
     }
+    cursor.clear();
     Ok(())
 }
 

@@ -68,6 +68,37 @@ fn a_waiting_run_outlasts_deletions_and_the_retention() {
 }
 
 #[test]
+fn a_count_that_stops_early_says_so() {
+    let world = World::new();
+    done(runs::start(&world, "order", (0..40).map(|number| new_run(&number.to_string())).collect())).unwrap();
+    for (page, expected) in [(3, (40, false)), (2, (32, true))] {
+        world.count_keys_max.set(page);
+        let counts = done(runs::counts(&world, "order")).unwrap();
+        assert_eq!((counts.of(State::Queued), counts.is_partial), expected);
+    }
+}
+
+#[test]
+fn a_sweep_continues_behind_the_runs_that_their_children_keep() {
+    let world = World::new();
+    let child = runs::NewStep { function: Some("mail".to_owned()), ..step(StepKind::Child, "reminder") };
+    for first in [0, 700, 1_400] {
+        let parents = (first..first + 700).map(|number| new_run(&number.to_string())).collect();
+        done(runs::start(&world, "order", parents)).unwrap();
+        let jobs = world.take("order");
+        done(runs::work(&world, "order", jobs.iter().map(Job::claim).collect())).unwrap();
+        let ends = jobs.iter().map(|job| job.commit(ending(with(child.clone())))).collect();
+        done(runs::work(&world, "order", ends)).unwrap();
+    }
+    world.pass(1);
+    world.start("order", "last");
+    done(runs::cancel(&world, "order", "last")).unwrap();
+    world.pass(8 * DAY_MS);
+    assert_eq!([(); 2].map(|()| world.sweep("order").deleted), [0, 1]);
+    assert_eq!(done(runs::counts(&world, "order")).unwrap().of(State::Completed), 2_100);
+}
+
+#[test]
 fn under_a_full_quota_runs_are_cancelled_and_deleted() {
     let world = World::new();
     world.start("order", "sleeps");

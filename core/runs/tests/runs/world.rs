@@ -35,6 +35,9 @@ pub struct World {
     /// The functions and the final states of the runs that have ended.
     pub ends: RefCell<Vec<(String, State)>>,
     pub quota_bytes: Cell<Option<u64>>,
+    /// The most keys of a count's page.
+    pub count_keys_max: Cell<u32>,
+    sweep_cursor: RefCell<runs::SweepCursor>,
     interference: RefCell<Option<Interference>>,
 }
 
@@ -64,7 +67,10 @@ impl runs::Store for World {
         self.ends.borrow_mut().push((function.to_owned(), state));
     }
 
-    async fn read(&self, query: Query) -> Result<QueryAnswer, Problem> {
+    async fn read(&self, mut query: Query) -> Result<QueryAnswer, Problem> {
+        if let Query::Count { limit, .. } = &mut query {
+            *limit = self.count_keys_max.get().min(*limit);
+        }
         query.validate()?;
         Ok(self.answer(&query))
     }
@@ -115,6 +121,8 @@ impl World {
             lag_ms: Cell::new(0),
             ends: RefCell::default(),
             quota_bytes: Cell::new(None),
+            count_keys_max: Cell::new(keyspace::COUNT_UNLIMITED),
+            sweep_cursor: RefCell::default(),
             interference: RefCell::new(None),
         }
     }
@@ -203,7 +211,8 @@ impl World {
 
     pub fn sweep(&self, function: &str) -> Swept {
         let all = done(runs::functions(self)).unwrap();
-        done(runs::sweep(self, self, all.iter().find(|one| one.name == function).unwrap())).unwrap()
+        let function = all.iter().find(|one| one.name == function).unwrap();
+        done(runs::sweep(self, self, function, &mut self.sweep_cursor.borrow_mut())).unwrap()
     }
 
     /// Searches for lost wakeups from the beginning to the end, and returns the number of woken runs.

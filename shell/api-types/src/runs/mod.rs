@@ -419,4 +419,6 @@ pub struct FunctionInfo {
     pub failed: u64,
     /// Number of cancelled runs.
     pub cancelled: u64,
+    /// Whether the count has stopped early, so that the numbers are lower bounds. The next request counts further.
+    pub partial: bool,
 }

@@ -85,6 +85,10 @@ async fn list_functions(connection: &Connection, json: bool) -> Result<(), Failu
         false => text::functions(&list.functions),
     };
     print_result(json, &list, text);
+    for function in list.functions.iter().filter(|function| function.partial && !json) {
+        let message = format!("{} has more runs than are counted so far", plain(&function.name));
+        note(&message, Some("run the command again, which counts further"));
+    }
     Ok(())
 }
 

@@ -64,6 +64,7 @@ impl RunMetrics {
             let sums = series.counts.entry((keyspace, function)).or_default();
             sums.by_state.iter_mut().zip(counts.by_state).for_each(|(sum, count)| *sum += count);
             sums.overdue += counts.overdue;
+            sums.is_partial |= counts.is_partial;
         }
     }
 }
@@ -82,6 +83,11 @@ impl Collector for RunMetrics {
         let mut family = encoder.encode_descriptor("runs_overdue", help, None, MetricType::Gauge)?;
         for (name, counts) in &series.counts {
             family.encode_family(&labels(name, None))?.encode_gauge(&(counts.overdue as i64))?;
+        }
+        let help = "1 while the numbers of a function's runs are lower bounds.";
+        let mut family = encoder.encode_descriptor("runs_count_partial", help, None, MetricType::Gauge)?;
+        for (name, counts) in &series.counts {
+            family.encode_family(&labels(name, None))?.encode_gauge(&i64::from(counts.is_partial))?;
         }
         let help = "Ends of runs that this node has recorded.";
         let mut family = encoder.encode_descriptor("runs_ended", help, None, MetricType::Counter)?;

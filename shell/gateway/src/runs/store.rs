@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use keyspace::{Command, KeyRange, Outcome, Query, QueryAnswer, TxnOutcome};
+use keyspace::{Command, Outcome, Query, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
 use runs::{State, Store};
 use tokio::time::Instant;
@@ -100,21 +100,6 @@ impl NodeStore {
         }
     }
 
-    /// Counts a whole range in all shards, since the node counts in only one.
-    async fn count(&self, range: KeyRange, limit: u32) -> Result<QueryAnswer, Problem> {
-        let mut total = 0;
-        for shard in 0..self.sharding.shards {
-            let mut start = Some(range.start.clone());
-            while let Some(from) = start {
-                let query = Query::Count { range: KeyRange { start: from, end: range.end.clone() }, limit };
-                let answer = self.send(Op::Query(query), Some(shard)).await?.into_answer()?;
-                let QueryAnswer::Count { count, next, .. } = answer else { return Err(unexpected()) };
-                (total, start) = (total + count, next);
-            }
-        }
-        Ok(QueryAnswer::Count { revision: 0, count: total, next: None })
-    }
-
     /// Boxed, so that the futures of the crate `runs` stay small.
     fn send(&self, op: Op, shard: Option<u32>) -> BoxFuture<'_, Result<ReplyBody, Problem>> {
         Box::pin(async move {
@@ -175,10 +160,11 @@ impl Store for NodeStore {
     }
 
     async fn read(&self, query: Query) -> Result<QueryAnswer, Problem> {
-        match query {
-            Query::Count { range, limit } if self.sharding.shards > 1 => self.count(range, limit).await,
-            query => self.send(Op::Query(query), None).await?.into_answer(),
-        }
+        self.send(Op::Query(query), None).await?.into_answer()
+    }
+
+    async fn count_in(&self, shard: u32, query: Query) -> Result<QueryAnswer, Problem> {
+        self.send(Op::Query(query), (self.sharding.shards > 1).then_some(shard)).await?.into_answer()
     }
 
     async fn write(&self, command: Command) -> Result<Outcome, Problem> {

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use node::{BackgroundStep, GroupStatus, Options};
-use runs::{Counts, Function, Search};
+use runs::{Counts, Function, Search, SweepCursor};
 use tokio::time::{Instant, sleep};
 use types::{
     ClusterVersion, ErrorCode, Feature, Problem, Sharding,
@@ -30,15 +30,15 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 /// Runs until it is dropped.
 pub(crate) async fn sweep_forever(node: &NodeHandle, budget: &FetchBudget, runs: &Runs) {
     let (node, mut pause) = (&node.unpaced(), ROUND_PAUSE);
-    let mut searches = HashMap::new();
+    let mut progress = HashMap::new();
     loop {
         sleep(pause).await;
         let mut round = Round {
             node,
             budget,
             runs,
-            earlier_searches: searches,
-            searches: HashMap::new(),
+            earlier: progress,
+            progress: HashMap::new(),
             counts: Vec::new(),
             counting: Duration::ZERO,
             has_more: false,
@@ -51,7 +51,7 @@ pub(crate) async fn sweep_forever(node: &NodeHandle, budget: &FetchBudget, runs:
             }
         }
         pause = if round.has_more { STEP_PAUSE } else { ROUND_PAUSE.max(PAUSE_FACTOR * round.counting) };
-        searches = round.searches;
+        progress = round.progress;
         runs.metrics.set_counts(round.counts, |keyspace| node.contract(keyspace).is_some());
     }
 }
@@ -61,9 +61,9 @@ struct Round<'a> {
     node: &'a NodeHandle,
     budget: &'a FetchBudget,
     runs: &'a Runs,
-    /// The unfinished searches of the last round, and of this one. Those of functions without a visit are dropped.
-    earlier_searches: HashMap<FunctionName, Search>,
-    searches: HashMap<FunctionName, Search>,
+    /// The progress after the last round, and after this one. That of a function without a visit is dropped.
+    earlier: HashMap<FunctionName, (SweepCursor, Search)>,
+    progress: HashMap<FunctionName, (SweepCursor, Search)>,
     counts: Vec<(FunctionName, Counts)>,
     /// The time that the counts have taken.
     counting: Duration,
@@ -81,14 +81,17 @@ impl Round<'_> {
         // A strong read would wake the group of every idle keyspace.
         let functions = runs::functions(&self.store(keyspace, Read::Causal)).await;
         for function in self.noted(functions, keyspace.0).unwrap_or_default() {
-            let swept = self.sweep(group, keyspace.1, &function).await;
+            let name = (group.keyspace.clone(), function.name.clone());
+            let (mut cursor, mut search) = self.earlier.remove(&name).unwrap_or_default();
+            let swept = self.sweep(group, keyspace.1, &function, &mut cursor).await;
             self.has_more |= self.noted(swept, keyspace.0).unwrap_or(false);
-            self.search(group, keyspace.1, &function.name).await;
+            self.search(group, keyspace.1, &function.name, &mut search).await;
+            self.progress.insert(name.clone(), (cursor, search));
             let began = Instant::now();
             let counts = runs::counts(&self.store(keyspace, Read::Causal), &function.name).await;
             if let Some(counts) = self.noted(counts, keyspace.0) {
                 self.counting += began.elapsed();
-                self.counts.push(((group.keyspace.clone(), function.name), counts));
+                self.counts.push((name, counts));
             }
             sleep(STEP_PAUSE).await;
         }
@@ -101,12 +104,13 @@ impl Round<'_> {
         group: &GroupStatus,
         sharding: Sharding,
         function: &Function,
+        cursor: &mut SweepCursor,
     ) -> Result<bool, Problem> {
         let end = Instant::now() + TURN;
         loop {
             let store = self.store((&group.keyspace, sharding), Read::Strong);
             let streams = NodeStreams::of_leader(self.node, self.budget, group);
-            let swept = runs::sweep(&store, &streams, function).await?;
+            let swept = runs::sweep(&store, &streams, function, cursor).await?;
             if !swept.has_more || end <= Instant::now() {
                 return Ok(swept.has_more);
             }
@@ -114,16 +118,11 @@ impl Round<'_> {
     }
 
     /// Continues the search for lost wakeups.
-    async fn search(&mut self, group: &GroupStatus, sharding: Sharding, function: &str) {
-        let name = (group.keyspace.clone(), function.to_owned());
-        let mut search = self.earlier_searches.remove(&name).unwrap_or_default();
+    async fn search(&self, group: &GroupStatus, sharding: Sharding, function: &str, search: &mut Search) {
         let store = self.store((&group.keyspace, sharding), Read::Strong);
         let streams = NodeStreams::of_leader(self.node, self.budget, group);
         let woken = search.advance(&store, &streams, function).await;
         self.noted(woken, &group.keyspace);
-        if !search.is_over() {
-            self.searches.insert(name, search);
-        }
     }
 
     fn store(&self, keyspace: (&str, Sharding), read: Read) -> NodeStore {

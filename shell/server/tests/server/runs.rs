@@ -307,6 +307,7 @@ async fn the_sweeper_wakes_a_run_without_a_wakeup_and_the_metrics_count_runs() {
     let lines = [
         r#"quorate_runs{keyspace="default",function="order",state="failed"} 1"#,
         r#"quorate_runs_overdue{keyspace="default",function="order"} 0"#,
+        r#"quorate_runs_count_partial{keyspace="default",function="order"} 0"#,
         r#"quorate_runs_ended_total{keyspace="default",function="order",state="failed"} 1"#,
         r#"quorate_runs_ended_total{keyspace="default",function="order",state="completed"} 0"#,
     ];

@@ -140,6 +140,8 @@ class FunctionInfo:
     completed: int
     failed: int
     cancelled: int
+    partial: bool = False
+    """Whether the numbers are lower bounds. The next call counts further."""
 
 
 class StepFailed(Exception):  # noqa: N818

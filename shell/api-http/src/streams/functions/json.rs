@@ -104,5 +104,6 @@ pub(super) fn function((Function { name, retention_s }, counts): (Function, Coun
         completed: counts.of(State::Completed),
         failed: counts.of(State::Failed),
         cancelled: counts.of(State::Cancelled),
+        partial: counts.is_partial,
     }
 }

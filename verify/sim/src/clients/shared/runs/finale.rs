@@ -118,7 +118,7 @@ async fn mend(client: &Customer, store: &NodeStore<'_>, function: &str) -> Optio
     if has_losses {
         let retention_s = (!has_wrong_clocks).then_some(RETENTION_S);
         let swept = Function { name: function.to_owned(), retention_s };
-        runs::sweep(store, &Connection::new(client), &swept).await.ok()?;
+        runs::sweep(store, &Connection::new(client), &swept, &mut runs::SweepCursor::default()).await.ok()?;
         runs::Search::default().advance(store, &Connection::new(client), function).await.ok()?;
     }
     // The sweeper replaces a timer only after a minute, and a wrong clock may have set a deadline in ten years.
