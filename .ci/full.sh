@@ -436,7 +436,7 @@ step_two_sides() {
     process disaster_recovery/two_sides --old "target/releases/quorate-${releases[-1]}"
 }
 
-step old_disks works 15 "the lists of a promotion's lost writes, and their second application" release redis-py
+step old_disks works 15 "the lists of a promotion's lost writes, and their second application" release redis-py python-client
 step_old_disks() {
     process_in_venv disaster_recovery/old_disks
 }

@@ -95,6 +95,12 @@ pub fn digest_in(key: &[u8]) -> Option<String> {
     String::from_utf8(key.get(key.len().checked_sub(DIGEST_BYTES)?..)?.to_vec()).ok()
 }
 
+/// Whether a key is that of a step.
+pub(crate) fn is_of_step(key: &[u8]) -> bool {
+    let rest = key.strip_prefix(&RUN_KEY_PREFIX[..]).and_then(|rest| rest.strip_prefix(b"r"));
+    rest.and_then(|rest| rest.get(DIGEST_BYTES)) == Some(&(Part::Step as u8))
+}
+
 /// A hash of some texts, in 32 digits.
 pub(crate) fn hash_of(texts: &[&str]) -> String {
     format!("{:032x}", xxh3_128(texts.join("\0").as_bytes()))

@@ -43,6 +43,7 @@ pub use inspect::{all_functions, counts, list, results, show};
 pub use keys::{digest_in, digest_of, ended_range, tag_of};
 pub use model::*;
 pub use queue::{QUEUE_PREFIX, declare, functions, queue_name};
+pub use records::is_step_with_writes;
 pub use removal::{delete, force_delete};
 pub use search::Search;
 pub use start::{start, start_in_txn};

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use types::{ErrorCode, Problem};
 
 use crate::keys::{self, RunKeys};
-use crate::{RunName, State, Step, StepKind};
+use crate::{RunName, State, Step, StepKind, StepState};
 
 const FORMAT: u8 = 1;
 /// Longest input or result within the header, in bytes. It saves a key and a read, and each commit writes it again.
@@ -26,6 +26,14 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
             "use a node of the release that has written the run",
         )
     })
+}
+
+/// Whether a put is the record of a step that may have committed a user's writes. An unreadable step counts as one.
+pub fn is_step_with_writes(key: &[u8], value: &[u8]) -> bool {
+    keys::is_of_step(key)
+        && decode::<StepRecord>(value).ok().is_none_or(|StepRecord { step, .. }| {
+            step.state == StepState::Completed && matches!(step.kind, StepKind::Transaction | StepKind::Undo)
+        })
 }
 
 /// The state of a run. Every transaction that decides by it compares its revision.

@@ -3,7 +3,7 @@
 
 usage: disaster_recovery/old_disks.py BINARY [--only PART...] [--writes N]
 
-Needs redis-py.
+Needs redis-py and the Python client.
 """
 
 import argparse
@@ -24,6 +24,7 @@ from random import Random
 from typing import Any
 
 import redis
+from quorate import Client
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
@@ -217,6 +218,14 @@ def check_refusals(cluster: Regions, path: Path) -> None:
 
 def check_reapplied(cluster: Regions, lists: dict[int, Path]) -> None:
     cluster.do("put overwritten newer", "delete removed")
+    # The group billing has lost its offset, so its consumer may repeat any write of its keyspace.
+    guarded = cluster.reapply(0, lists[KILLED])
+    assert not select(guarded, keyspace="default", outcome="write"), guarded
+    assert "lost job or offset" in last(guarded, key="new")["reason"], guarded
+    assert select(cluster.reapply(0, lists[KILLED], "--prefix=new"), key="new", outcome="write")
+    for path in lists.values():
+        path.write_text("".join(f"{json.dumps(line)}\n" for line in read(path) if line.get("subject") != "offset"))
+
     planned = cluster.run("reapply", lists[KILLED], "--timeout-ms=60000")
     assert planned.returncode == 0 and "write  default  put new\n" in planned.stdout, planned
     assert "--yes" in planned.stderr and not cluster.has("new") and cluster.values("default", "orders") == ["kept"]
@@ -344,6 +353,31 @@ def repeated_by_clients(options: argparse.Namespace, folder: str, _dice: Random)
     return "records and keys that clients have written again are left out"
 
 
+def repeated_by_runs(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """A run repeats its lost step only after the operator has applied the lists."""
+
+    def charge(cluster: Regions, node: int) -> None:
+        with Client(cluster.endpoints([node]), deadline_s=60) as client:
+            order = client.keyspace("shop").function("order")
+            order(lambda run, _: run.transaction("charge", lambda tx: tx.increment("sum", 1)))
+            order.worker().run_until_idle()
+            order.result("17", timeout_s=60)
+
+    with Regions(options.binary, folder) as cluster:
+        cluster.do("keyspace create shop --shards 1", "runs start order 17 --keyspace shop")
+        cluster.lose_standby()
+        charge(cluster, KILLED)
+        cluster.do("put unrelated lost --keyspace shop")
+        cluster.stop()
+        cluster.promote()
+        path = cluster.save_list(cluster.data_dir(STOPPED))
+        lines = cluster.reapply(4, path, "--yes", "--include-doubtful")
+        assert "a lost step" in last(lines, key="sum", outcome="manual")["reason"], lines
+        charge(cluster, WEST[0])
+        assert [cluster.do(f"get {key} --keyspace shop") for key in ("sum", "unrelated")] == ["1", "lost"]
+    return "the write of a lost step takes effect once"
+
+
 def deposed_leader(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """A leader acknowledges a write alone. Its successor gives the write's revision to a write that is kept."""
     with Regions(options.binary, folder) as cluster:
@@ -457,7 +491,7 @@ def many(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    PARTS = (every_kind, survivors_copy, repeated_by_clients, deposed_leader, finished_later, many)
+    PARTS = (every_kind, survivors_copy, repeated_by_clients, repeated_by_runs, deposed_leader, finished_later, many)
     harness.main_of_parts(
         "old_disks",
         __doc__,

@@ -1,6 +1,6 @@
 //! Lists, deletions and the sweeper.
 
-use keyspace::Command;
+use keyspace::{Command, KeyRange, Query, QueryAnswer};
 use runs::{Filter, NewRun, State, StepKind, StepState, Swept};
 use stream::{Change, Contract, JobAction};
 use types::ErrorCode;
@@ -201,6 +201,18 @@ fn only_runs_without_a_wakeup_get_one_beside_a_backlog() {
     let mut ids: Vec<String> = (0..3).flat_map(|_| world.take("order")).map(|job| job.id).collect();
     ids.sort();
     assert_eq!(ids[2_500..], ["lost queued", "lost running"]);
+}
+
+#[test]
+fn only_the_record_of_a_transaction_marks_the_revision_of_its_writes() {
+    let (world, job) = begun();
+    world.commit(&job, value("plain", "1"));
+    world.commit(&job, adding(StepKind::Transaction, "charge", "sum", 1));
+    let query = Query::Range { range: KeyRange::default(), limit: 100, keys_only: false, descending: false };
+    let QueryAnswer::Range { items, .. } = world.answer(&query) else { panic!("no page") };
+    let marks = items.iter().filter(|item| runs::is_step_with_writes(&item.key, &item.row.value));
+    assert_eq!(items[0].key, b"sum");
+    assert_eq!(Vec::from_iter(marks.map(|item| item.row.mod_revision)), [items[0].row.mod_revision]);
 }
 
 #[test]

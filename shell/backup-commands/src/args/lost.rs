@@ -57,6 +57,8 @@ Examples:
 A key gets its last lost value, unless it has changed since the recovery. Records are appended to their
 partitions in their old order, with new offsets. The parts of a lost transaction are written separately.
 Leave out the writes that your programs have repeated: select by the options, or remove lines from the list.
+Runs, workers and consumers repeat their lost transactions. Where a keyspace has lost their progress, only
+the writes that you select with --prefix and --stream are made.
 
 Each write is made once, also after an interruption or with another disk's list, since the command keeps
 receipts in keys below quorate/reapplied/. Delete these keys once you need the lists no more.
@@ -73,7 +75,7 @@ pub struct Reapply {
     /// Select the records of this stream; repeat for each
     #[arg(long, value_name = "NAME")]
     pub stream: Vec<String>,
-    /// Also write what the recovery may have kept, or the old nodes may never have committed
+    /// Also write what the recovery may have kept, the old nodes may never have committed, or a program may repeat
     #[arg(long)]
     pub include_doubtful: bool,
     /// Keyspace for the receipts of Paxos keyspaces and of typed values. Other keyspaces keep their own receipts

@@ -95,8 +95,10 @@ impl<'a> Change<'a> {
             Outcome::manual("the key belongs to the holder of a lease or a lock")
         } else if self.content.is_some() && target.contract.values.as_deref() != kind.or(Some("register")) {
             Outcome::manual("the keyspace now has another kind of values")
+        } else if let Some(outcome) = target.repeats.of_step(&write.key) {
+            outcome
         } else {
-            target.unless_doubtful(write.place.doubt.map(doubt_text))
+            target.unless_doubtful(write.place.doubt.map(doubt_text).or(target.repeats.doubt_of_key()))
         };
         let needs_receipt = matches!(outcome, Outcome::Write | Outcome::Done);
         (outcome, needs_receipt)

@@ -21,7 +21,7 @@ use serde_json::Value;
 use types::limits::RUN_KEY_PREFIX;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{RECEIPTS_PREFIX, report::WriteName};
+use super::{RECEIPTS_PREFIX, repeats::Repeats, report::WriteName};
 use crate::{
     args::Reapply,
     lost::{decoded::Decoded, lines::FORMAT},
@@ -37,7 +37,7 @@ enum Line {
     Key(KeyWrite),
     Record(RecordWrite),
     Delayed(RecordWrite),
-    Setting(Place),
+    Setting(Setting),
     Provisional(Place),
     Note(Place),
     Counts { format: u32, cluster: String, recovery: u64, terms: BTreeMap<String, Vec<u64>> },
@@ -50,6 +50,24 @@ pub(super) struct Place {
     shard: usize,
     pub term: u64,
     pub doubt: Option<Doubt>,
+}
+
+/// A lost change of something without a history.
+#[derive(Deserialize)]
+struct Setting {
+    #[serde(flatten)]
+    place: Place,
+    subject: String,
+    operation: String,
+    group: Option<String>,
+}
+
+impl Setting {
+    /// Whether a group has lost progress. A function's worker commits no writes with its jobs.
+    fn is_progress(&self) -> bool {
+        let is_of_runs = self.group.as_ref().is_some_and(|group| group.starts_with(runs::QUEUE_PREFIX));
+        self.subject == "offset" && self.operation == "set" && !is_of_runs
+    }
 }
 
 /// A lost change of a key.
@@ -169,10 +187,12 @@ pub(super) struct Lists {
     /// The revision of the meta group at which the recovery took effect.
     pub recovery: u64,
     pub keyspaces: BTreeMap<String, KeyspaceWrites>,
+    /// Each of the `keyspaces` has an entry.
+    pub repeats: BTreeMap<String, Repeats>,
     /// Number of the lines with settings, provisional writes and the audit log.
     pub other_lines: u64,
     pub notes: u64,
-    /// Number of the lines with keys of durable functions.
+    /// Number of the lines with keys and wakeups of durable functions.
     pub run_lines: u64,
     /// The latest term of each shard of each keyspace.
     terms: BTreeMap<(String, usize), u64>,
@@ -196,6 +216,11 @@ impl Lists {
                     place.doubt = Some(Doubt::Uncommitted);
                 }
             }
+        }
+        for name in lists.keyspaces.keys() {
+            let repeats = lists.repeats.entry(name.clone()).or_default();
+            repeats.has_gaps |= lists.terms.contains_key(&(name.clone(), 1));
+            repeats.is_selected = !(args.prefix.is_empty() && args.stream.is_empty());
         }
         lists.check_selection(args)?;
         Ok(lists)
@@ -248,6 +273,10 @@ impl Lists {
         is_complete.then_some(()).ok_or_else(cut_off)
     }
 
+    fn repeats_in(&mut self, place: &Place) -> &mut Repeats {
+        self.repeats.entry(place.keyspace.clone()).or_default()
+    }
+
     fn add(&mut self, line: Line, args: &Reapply) -> Result<(), Failure> {
         let is_chosen =
             |place: &Place| args.connection.named_keyspace().is_none_or(|name| name == place.keyspace);
@@ -262,6 +291,15 @@ impl Lists {
             // Only the cluster writes these keys, and a run repeats its lost steps itself.
             Line::Key(write) if write.key.starts_with(&RUN_KEY_PREFIX) => {
                 self.run_lines += u64::from(is_chosen(&write.place));
+                if write.value.as_ref().is_some_and(|value| runs::is_step_with_writes(&write.key, value)) {
+                    self.repeats_in(&write.place).steps.insert((write.place.shard, write.revision));
+                }
+            }
+            // The sweeper replaces the wakeups that runs lack.
+            Line::Record(write)
+                if write.stream.starts_with(runs::QUEUE_PREFIX) && !args.stream.contains(&write.stream) =>
+            {
+                self.run_lines += u64::from(is_chosen(&write.place));
             }
             Line::Key(write) => {
                 let is_selected =
@@ -270,6 +308,8 @@ impl Lists {
                     && is_chosen(&write.place)
                     && !write.key.starts_with(RECEIPTS_PREFIX.as_bytes())
                 {
+                    let change = (write.key.clone(), (write.place.shard, write.revision));
+                    self.repeats_in(&write.place).changes.insert(change);
                     let keys = &mut self.keyspaces.entry(write.place.keyspace.clone()).or_default().keys;
                     keep_best(keys.entry(write.key.clone()), write, |it| {
                         (it.order(), it.place.doubt.is_none())
@@ -285,10 +325,15 @@ impl Lists {
                     keep_best(records.or_default().entry(write.id()), write, rank);
                 }
             }
-            Line::Setting(place) | Line::Provisional(place) => {
-                self.other_lines += u64::from(is_chosen(&place))
+            Line::Setting(setting) => {
+                self.other_lines += u64::from(is_chosen(&setting.place));
+                self.repeats_in(&setting.place).has_lost_progress |= setting.is_progress();
             }
-            Line::Note(place) => self.notes += u64::from(is_chosen(&place)),
+            Line::Provisional(place) => self.other_lines += u64::from(is_chosen(&place)),
+            Line::Note(place) => {
+                self.notes += u64::from(is_chosen(&place));
+                self.repeats_in(&place).has_gaps = true;
+            }
             Line::Counts { format, .. } if format != FORMAT => {
                 let message = format!("the list has format {format}, and this release reads format {FORMAT}");
                 return Err(Failure::error(message).next(LIST_AGAIN));

@@ -7,6 +7,7 @@ mod keys;
 mod lists;
 mod receipts;
 mod records;
+mod repeats;
 mod report;
 mod since;
 mod typed;
@@ -23,6 +24,7 @@ use types::{GroupId, contract::Values};
 
 use self::{
     lists::Lists,
+    repeats::Repeats,
     report::{Outcome, Report},
 };
 use crate::args::Reapply;
@@ -45,7 +47,7 @@ pub async fn run(args: Reapply, json: bool) -> Result<(), Failure> {
     let report = Report::new(&lists, args.yes, json);
     let mut targets = Vec::new();
     for (name, writes) in &lists.keyspaces {
-        let target = Target::of(&client, name, &keyspaces, &args, lists.recovery, &report)?;
+        let target = Target::of(&client, name, &keyspaces, &args, &lists, &report)?;
         if let Ok(target) = &target {
             target.refuse_other_receipts(&client, &keyspaces).await?;
         }
@@ -94,6 +96,7 @@ struct Target<'a> {
     receipts: (Keyspace, String),
     /// Whether the keyspace is newer than the recovery, and the operator has not named it.
     is_successor: bool,
+    repeats: &'a Repeats,
     args: &'a Reapply,
     report: &'a Report,
 }
@@ -110,9 +113,10 @@ impl<'a> Target<'a> {
         name: &str,
         keyspaces: &'a [api::Keyspace],
         args: &'a Reapply,
-        recovery: u64,
+        lists: &'a Lists,
         report: &'a Report,
     ) -> Result<Result<Target<'a>, &'static str>, Failure> {
+        let recovery = lists.recovery;
         let listed = |name: &str| keyspaces.iter().find(|it| it.name == name);
         let contract_of = |name| listed(name).map(|it| &it.contract);
         let contract = match contract_of(name) {
@@ -137,6 +141,7 @@ impl<'a> Target<'a> {
             receipts: (client.keyspace(home), format!("{RECEIPTS_PREFIX}{recovery}/{name}/")),
             is_successor: listed(name).is_some_and(|it| GroupId(it.group).create_revision() > recovery)
                 && args.connection.named_keyspace().is_none(),
+            repeats: &lists.repeats[name],
             args,
             report,
         }))

@@ -232,7 +232,7 @@ fn judge(target: &Target<'_>, (id, write): &Listed<'_>, receipts: &Receipts) -> 
     if receipts.contains_key(&id.receipt_name()) {
         Outcome::Done
     } else {
-        target.unless_doubtful(write.place.doubt.map(doubt_text))
+        target.unless_doubtful(write.place.doubt.map(doubt_text).or(target.repeats.doubt_of_record()))
     }
 }
 

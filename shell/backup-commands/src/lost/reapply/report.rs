@@ -186,8 +186,11 @@ impl Report {
         self.blind_spots.borrow().iter().for_each(|sentence| note(sentence, None));
         if doubtful > 0 {
             note(
-                "a doubtful record may be a duplicate",
-                Some("to write the doubtful writes too, add --include-doubtful"),
+                "a doubtful write may take effect twice",
+                Some(
+                    "select the writes that no run, worker or consumer makes with --prefix and --stream; to write all \
+                     doubtful writes, add --include-doubtful",
+                ),
             );
         }
         if self.run_lines > 0 {
@@ -196,9 +199,7 @@ impl Report {
                  start was lost does not exist, and the other runs repeat their lost steps, with the steps' writes",
                 counted(self.run_lines, "line")
             );
-            let next_step = "repeat the lost starts, signals and cancellations, and leave out the writes of steps \
-                             with --prefix and --stream";
-            note(&message, Some(next_step));
+            note(&message, Some("repeat the lost starts, signals and cancellations"));
         }
         if self.other_lines + self.notes > 0 {
             let message = format!(
