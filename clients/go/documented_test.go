@@ -15,7 +15,7 @@ import (
 
 // shown returns the values of each field in a page's table.
 func shown(t *testing.T, page string) map[string][]any {
-	_, table, _ := strings.Cut(string(must(os.ReadFile("../../docs/reference/"+page))), "| field | values | default |")
+	_, table, _ := strings.Cut(string(must(os.ReadFile("../../docs/concepts/"+page))), "| field | values | default |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	fields := map[string][]any{}
 	for _, row := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\|([^|]*)").FindAllStringSubmatch(table, -1) {

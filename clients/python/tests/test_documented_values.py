@@ -26,7 +26,7 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
 
 def shown(page: str) -> list[tuple[str, Any]]:
     """Returns the fields and values of a page's table. A row without a field continues the row above."""
-    text = (ROOT / "docs" / "reference" / page).read_text(encoding="utf-8")
+    text = (ROOT / "docs" / "concepts" / page).read_text(encoding="utf-8")
     table = text.split("| field | values | default | meaning |\n")[1].split("\n\n")[0]
     found, field = [], ""
     for row in table.splitlines():

@@ -11,7 +11,7 @@ after(() => server.close());
 
 /** Returns the fields and values of a page's table. */
 function shown(page: string): [string, unknown][] {
-  const text = readFileSync(new URL(`../../../../docs/reference/${page}`, import.meta.url), 'utf8');
+  const text = readFileSync(new URL(`../../../../docs/concepts/${page}`, import.meta.url), 'utf8');
   const table = text.split('| field | values | default | meaning |')[1]?.split('\n\n')[0] ?? '';
   const found = [...table.matchAll(/^\| `(\w+)` \|([^|]*)/gm)].flatMap(([, field = '', cell = '']) =>
     [...cell.matchAll(/`(.+?)`/g)].map(([, value = '']): [string, unknown] => [

@@ -1,6 +1,7 @@
 //! The client of a Quorate cluster.
 
-#![doc = include_str!("../README.md")]
+// An edit of the README rebuilds only the documentation.
+#![cfg_attr(any(doc, doctest), doc = include_str!("../README.md"))]
 
 mod access;
 mod answers;

@@ -47,12 +47,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_has_a_page_that_answers_the_four_questions() {
+    fn every_code_has_a_page_that_answers_the_three_questions() {
         for code in ErrorCode::ALL {
             let page = explain(code.name()).unwrap_or_else(|| panic!("{code} has no page"));
             let title = format!("# {code}\n");
-            for part in [&*title, "## Was it applied?", "## Is a retry safe?", "## What to do", "## Example"]
-            {
+            for part in [&*title, "## Was it applied?", "## Is a retry safe?", "## What to do"] {
                 assert!(page.contains(part), "{code}: {part:?} is missing");
             }
         }

@@ -40,7 +40,7 @@ def as_toml(table: Mapping[str, Any], prefix: str = "") -> str:
 
 
 def make_certificates(folder: str | Path, cluster: str, nodes: int, days: int = 365) -> None:
-    """Creates an authority and one certificate for each node, as described in docs/reference/security.md."""
+    """Creates an authority and one certificate for each node, as described in docs/operating/certificates.md."""
 
     def openssl(line: str, *words: str) -> None:
         subprocess.run(["openssl", *line.split(), *words], cwd=folder, check=True, capture_output=True, timeout=60)

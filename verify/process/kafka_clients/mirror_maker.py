@@ -16,7 +16,7 @@ from parts import WAIT_S, equal
 from rdkafka import Kafka, checked, numbered, result, send
 from targets import Target, properties
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/coming-from/kafka.md"
+GUIDE = Path(__file__).resolve().parents[3] / "docs/reference/kafka.md"
 SCRIPTS = {
     "connect-mirror-maker.sh": "org.apache.kafka.connect.mirror.MirrorMaker",
     "kafka-consumer-groups.sh": CLASSES["consumer-groups"],
@@ -63,7 +63,8 @@ def consume(kafka: Kafka, group: str, count: int) -> list[bytes | None]:
 
 
 def move(source: Target, target: Target) -> None:
-    guide = GUIDE.read_text().replace("kafka-0:9092", source.bootstrap).replace("quorate-0:9092", target.bootstrap)
+    section = GUIDE.read_text().split("\n## Move the data")[1].split("\n## ")[0]
+    guide = section.replace("kafka-0:9092", source.bootstrap).replace("quorate-0:9092", target.bootstrap)
     settings, start, show_lag = re.findall(r"(?s)```(?:properties|sh)\n *(.*?)\s*```", guide)
     login = properties({f"quorate.{name}": value for name, value in target.java_login().items()})
     (target.folder / "mirror.properties").write_text(f"{settings}\n{QUICK_START}{login}")

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Replays each page of docs/recipes in a new lab, and checks that the page shows the programs that it runs.
+"""Replays each file of recipe_sessions/ in a new lab, and checks that the manual shows the programs as they are.
 
 usage: manual/recipes.py BINARY --rust EXAMPLE [--only RECIPE...] [--shape grown]
 
-EXAMPLE is the built example `recipes` of the Rust client. With UPDATE=1, the programs are copied into their pages.
-docs_commands.py describes the format of the commands. A lab has only the small shape. On another shape, the pages run
-on a cluster, and this test carries out their `quorate lab` commands.
+EXAMPLE is the built example `recipes` of the Rust client. A page shows a program in the block below a line
+`<!-- program: PATH -->`, and UPDATE=1 copies the program into that block.
+docs_commands.py describes the format of the commands. A lab has only the small shape. On another shape, the sessions
+run on a cluster, and this test carries out their `quorate lab` commands.
 """
 
 import argparse
@@ -32,12 +33,10 @@ from http_api import client_copies
 from http_api.client_copies import CLIENTS
 from manual.docs_commands import DEFAULT_PORT, ROOT, blocks, difference, move_ports, pattern
 
-SOURCES = {"python": "examples/recipes/{}.py", "rust": "shell/client/examples/recipes/{}.rs"}
-# These recipes also exist in TypeScript and Go.
-MAIN_RECIPES = ("payment", "lock", "consumer", "jobs")
-# The programs that follow a recipe's own program on its page.
+SESSIONS = "verify/process/manual/recipe_sessions"
+SHOWN_PROGRAM = re.compile(r"(<!-- program: (\S+) -->\n+```\w+\n).*?(?=```)", re.DOTALL)
+# The programs that follow a recipe's own program in its session.
 FURTHER_PROGRAMS = {"jobs": ("reminders",)}
-MAIN_SOURCES = {**SOURCES, "typescript": "clients/typescript/examples/{}.ts", "go": "clients/go/examples/{}/main.go"}
 CARGO_RUN = "cargo run -q -p quorate --example recipes"
 PAGE_NODES = 3
 EXPORTS = f"export PYTHONPATH={shlex.quote(str(Path(ROOT, 'clients/python/src')))}\n"
@@ -49,20 +48,17 @@ def programs_of(name: str) -> tuple[str, ...]:
     return name, *FURTHER_PROGRAMS.get(name, ())
 
 
-def check_code(page: Path) -> None:
-    """Each source file of the page's programs is one whole block."""
-    for language, path in (MAIN_SOURCES if page.stem in MAIN_RECIPES else SOURCES).items():
-        sources = [Path(ROOT, path.format(name.replace("-", "_"))) for name in programs_of(page.stem)]
+def shown(_options: argparse.Namespace, _scratch: str, _dice: random.Random) -> str:
+    count = 0
+    for page in Path(ROOT, "docs").rglob("*.md"):
         text = page.read_text(encoding="utf-8")
-        shown = list(re.finditer(f"```{language}\n(.*?)```", text, re.DOTALL))
-        assert len(shown) == len(sources), f"{page} needs one block of {language} for each of {sources}"
-        for source, block in zip(reversed(sources), reversed(shown), strict=True):
-            code = source.read_text(encoding="utf-8")
-            if os.environ.get("UPDATE") == "1":
-                text = text[: block.start(1)] + code + text[block.end(1) :]
-                page.write_text(text, encoding="utf-8")
-            else:
-                assert block[1] == code, f"{page} differs from {source}; UPDATE=1 copies the source"
+        current, programs = SHOWN_PROGRAM.subn(lambda found: found[1] + Path(ROOT, found[2]).read_text(), text)
+        count += programs
+        if current != text:
+            assert os.environ.get("UPDATE") == "1", f"{page} differs from a program; UPDATE=1 copies the source"
+            page.write_text(current, encoding="utf-8")
+    assert count, "no page shows a program"
+    return f"the manual shows {count} programs as they are"
 
 
 @contextlib.contextmanager
@@ -141,7 +137,6 @@ def build_programs(
 
 
 def recipe(page: Path, options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    check_code(page)
     steps, built = blocks(page), build_programs(page.stem, options.rust, scratch)
     for program in ("curl", "python3 examples/recipes/", *built):
         assert any(program in command for _, command, _ in steps), f"{page} does not run {program}"
@@ -149,8 +144,8 @@ def recipe(page: Path, options: argparse.Namespace, scratch: str, _dice: random.
         Path(scratch, "examples").symlink_to(Path(ROOT, "examples"))
         for line, command, expected in steps:
             moved = move_ports(command, PAGE_NODES, DEFAULT_PORT, base)
-            for shown, program in built.items():
-                moved = moved.replace(shown, program)
+            for written, program in built.items():
+                moved = moved.replace(written, program)
             said = shell(moved)
             if options.shape.shards > 1:
                 # Each shard counts its own revisions.
@@ -164,5 +159,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    parts = {page.stem: partial(recipe, page) for page in sorted(Path(ROOT, "docs/recipes").glob("*.md"))}
-    harness.main_of_parts("recipes", __doc__, parts, add_arguments)
+    parts = {page.stem: partial(recipe, page) for page in sorted(Path(ROOT, SESSIONS).glob("*.txt"))}
+    harness.main_of_parts("recipes", __doc__, {"shown": shown, **parts}, add_arguments)

@@ -4,8 +4,9 @@
 
 use super::SourceFile;
 
-const CLIENTS: &str = "docs/reference/client-settings.md";
-const SIZING: &str = "docs/reference/resources.md";
+const RUST: &str = "shell/client/README.md";
+const PYTHON: &str = "clients/python/README.md";
+const SIZING: &str = "docs/operating/sizing.md";
 const LIMITS: &str = "core/types/src/machine_limits.rs";
 
 /// A part of a source file with default values, and the page that lists them.
@@ -21,7 +22,7 @@ struct Source {
 }
 
 const fn rust(path: &'static str, start: &'static str, prefix: &'static str) -> Source {
-    Source { page: CLIENTS, path, between: (start, "\n    }"), prefix, all: true }
+    Source { page: RUST, path, between: (start, "\n    }"), prefix, all: true }
 }
 
 const SOURCES: [Source; 12] = [
@@ -35,14 +36,14 @@ const SOURCES: [Source; 12] = [
     rust("shell/client/src/policy/cache.rs", "fn default() -> CacheSettings {", "CacheSettings."),
     rust("shell/client/src/policy/watched.rs", "fn default() -> WatchedSettings {", "WatchedSettings."),
     Source {
-        page: CLIENTS,
+        page: PYTHON,
         path: "clients/python/src/quorate/_transport/policy.py",
         between: ("class RetryPolicy:", "\n    def "),
         prefix: "retry.",
         all: true,
     },
     Source {
-        page: CLIENTS,
+        page: PYTHON,
         path: "clients/python/src/quorate/_transport/_async/transport.py",
         between: ("def __init__(", ") -> None"),
         prefix: "",

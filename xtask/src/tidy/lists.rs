@@ -40,9 +40,8 @@ const LISTS: [List; 3] = [
             part("clients/typescript/src/receipt.ts", "interface Receipt {", "\n}", "\n  *: or \n  *?:"),
             part("clients/go/receipt.go", "type Receipt struct {", "\n}", "json:\"*\" or json:\"*,"),
             part("tools/check/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
-            part("docs/reference/http-api.md", "\n## Receipts", "\n## ", "`*`"),
             part("docs/reference/history-format.md", "[`Quorate-Receipt`]", "\n\n", "`*`"),
-            part("docs/reference/receipts.md", "\n| field | states", "\n\n", "`*"),
+            part("docs/concepts/receipts.md", "\n| field | states", "\n\n", "`*"),
         ],
     },
     List {
@@ -55,7 +54,7 @@ const LISTS: [List; 3] = [
                 "\npub struct ",
                 "\n    pub *: or [\"properties\"][\"*\"]",
             ),
-            part("docs/reference/contracts.md", "\n## Fields", "\n## ", "\n| `*` | "),
+            part("docs/concepts/contracts.md", "\n## Fields", "\n## ", "\n| `*` | "),
         ],
     },
     List {

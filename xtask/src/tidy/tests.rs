@@ -207,7 +207,7 @@ fn the_page_of_metrics_has_what_is_registered() {
 
 #[test]
 fn defaults_on_pages_are_those_of_the_sources() {
-    let page = "docs/reference/client-settings.md";
+    let page = "shell/client/README.md";
     let source = "    fn default() -> Backoff {\n        Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) }\n    }\n";
     let findings = |rows: &str| {
         let tree = [file("shell/client/src/policy/backoff.rs", source), file(page, rows)];

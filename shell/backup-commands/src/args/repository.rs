@@ -31,7 +31,7 @@ Examples:
   quorate repository prune /srv/backups --keep-last 3 --keep-within 14d --dry-run
 
 `quorate backup --to` writes to a repository, and `quorate restore --from` reads from it. These commands need neither a
-cluster nor the key of an encrypted backup. docs/reference/repository.md lists the AWS_* variables for S3.")]
+cluster nor the key of an encrypted backup. docs/operating/backup.md lists the AWS_* variables for S3.")]
 pub struct RepositoryArgs {
     /// The subcommand.
     #[command(subcommand)]

@@ -13,7 +13,7 @@ Examples:
   quorate events --json | jq '.events[] | select(.kind == \"elected\")'
 
 The command needs no majority. During a partition, name an endpoint on each side.
-docs/reference/events.md lists the kinds of events.")]
+docs/operating/observe.md lists the kinds of events.")]
 pub struct Events {
     /// Only events from this time on: a time with its zone, or an age such as 12h
     #[arg(long, value_name = "TIME", value_parser = units::time_ms)]

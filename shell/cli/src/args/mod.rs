@@ -109,7 +109,7 @@ Examples:
 Durations and sizes may have units: --timeout-ms 5s, --retention-s 7d, --quota-bytes 1GiB.
 
 Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict,
-5 no quorum or no response, 7 accepted only provisionally."
+5 no quorum or no response, 6 lock lost, 7 accepted only provisionally, 8 cluster split."
 )]
 pub struct Cli {
     /// The subcommand.
@@ -286,7 +286,10 @@ Examples:
 
 The table describes the keyspace of --keyspace: a leader leads one of its shards, the lag is the largest in any shard,
 and the term and the indexes are those of its first shard. Failing shards and warnings follow the table.
-Exit code 0 if each shard of that keyspace is served, 5 otherwise. For all keyspaces, read .health.state of --json.")]
+For all keyspaces, read .health.state of --json.
+
+Exit codes: 0 each shard of that keyspace is served, 1 no node that answers has the keyspace,
+5 a shard is not served, or every node denies the request, 8 the cluster is split into two sides.")]
     #[command(display_order = Purpose::Start)]
     Status(StatusArgs),
     /// Add, change and remove the users of all APIs.

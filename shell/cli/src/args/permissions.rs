@@ -208,7 +208,7 @@ Examples:
   quorate audit --json | jq 'select(.outcome == \"denied\")'
 
 With --json, each line is one record. Reading needs the action audit, which root has.
-docs/reference/audit.md describes the records.")]
+docs/operating/security.md describes the records.")]
 pub struct Audit {
     /// Continue with new records
     #[arg(long)]

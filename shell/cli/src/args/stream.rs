@@ -213,7 +213,8 @@ pub struct Reset {
 #[derive(Clone, Debug, Args, Serialize)]
 #[command(next_help_heading = "Contract")]
 pub struct Fields {
-    /// Number of ordered logs, and so of a group's concurrent consumers: 1 to 1024; only grows [default: 1]
+    /// Number of ordered logs: 1 to 1024; only grows. An ordered group has one consumer for each at a time, while any
+    /// number of workers can share the jobs of one [default: 1]
     #[arg(long, value_name = "N")]
     partitions: Option<u32>,
     /// Remove records when retention ends (delete), when their key has a newer record (compact), or when --groups have
@@ -232,7 +233,8 @@ pub struct Fields {
     /// Replicas that have an acknowledged record on disk [default: the keyspace's, at least quorum]
     #[arg(long, value_name = "WORD", value_parser = ["quorum", "all"])]
     ack: Option<String>,
-    /// Groups commit before delivery, after processing, or only in a transaction [default: at_least_once]
+    /// Ordered groups commit before delivery, after processing, or only in a transaction. With exactly_once, a job
+    /// may still finish without a transaction [default: at_least_once]
     #[arg(long, value_name = "WORD", value_parser = ["at_most_once", "at_least_once", "exactly_once"])]
     delivery: Option<String>,
     /// Whose clock sets the records' timestamps [default: producer]

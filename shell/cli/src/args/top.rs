@@ -14,7 +14,7 @@ Examples:
   watch quorate top --keyspace orders --limit 5
   quorate top --json | jq '.busiest.keys[0], .largest.keys[0]'
 
-A number after ~ is an estimate. docs/operating/top.md explains the output.")]
+A number after ~ is an estimate. docs/operating/slow.md explains the output.")]
 pub struct Top {
     /// Number of rows in each list
     #[arg(long, value_name = "N", default_value_t = TOP_ROWS_DEFAULT)]

@@ -149,7 +149,7 @@ async fn count_stops(mut signals: StopSignals, stop: watch::Sender<u32>) {
 
 fn scenario_of(name: &str) -> Result<Scenario, Failure> {
     let problem = |problem: scenario::Problem| {
-        Failure::usage(problem.to_string()).next("see docs/reference/scenarios.md for the format")
+        Failure::usage(problem.to_string()).next("see docs/reference/chaos.md for the format")
     };
     let all = built_in().map_err(problem)?;
     if let Some(scenario) = all.iter().find(|scenario| scenario.name == name) {

@@ -1,4 +1,4 @@
-//! The recipes of the manual. Each module is a Rust program of a page in `docs/recipes`.
+//! The recipes of the manual. Each module is the Rust form of a program in `examples/recipes`.
 
 mod agent;
 mod consumer;
@@ -27,7 +27,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ["reminders"] => reminders::remind().await?,
         ["sessions", theme] => sessions::save_and_load(theme).await?,
         ["slow-dependency", key] => slow_dependency::show_price(key).await?,
-        _ => return Err("name a recipe and its arguments, as its page in docs/recipes shows".into()),
+        _ => return Err("name a recipe and its arguments, as in shell/client/examples/recipes".into()),
     }
     Ok(())
 }

@@ -201,6 +201,6 @@ async fn values_leases_and_locks_on_one_node() {
 #[test]
 fn the_readme_shows_the_example() {
     let example = include_str!("../../examples/first_call.rs").split_once("\n\n").unwrap().1;
-    assert!(include_str!("../../README.md").contains(example));
+    assert!(std::fs::read_to_string("README.md").unwrap().contains(example));
     assert!(example.lines().count() < 20);
 }

@@ -23,7 +23,7 @@ function stateOf({ is_held, is_settled }, { state }) {
 export default function show(page) {
   const body = h('div.stack');
   const [maps, moves] = [pager(() => refresh()), pager(() => refresh())];
-  const about = ['The placer spreads the shards of ', manualLink('docs/reference/placement.md', 'balanced keyspaces')];
+  const about = ['The placer spreads the shards of ', manualLink('docs/operating/scaling.md', 'balanced keyspaces')];
   page.root.append(header('Shards', [about, ' over the nodes and zones.']), body);
 
   const toggle = (/** @type {boolean} */ isHeld) => {

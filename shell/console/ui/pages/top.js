@@ -65,7 +65,7 @@ export default async function show(page) {
   page.root.append(
     header(
       'Top',
-      [text, manualLink('docs/operating/top.md', 'estimate'), '.'],
+      [text, manualLink('docs/operating/slow.md#hot-and-large-keys', 'estimate'), '.'],
       select(names, query.keyspace ?? '', (keyspace) => go('top', { ...query, keyspace }), 'Keyspace'),
       select(limits, query.limit ?? LIMITS[0], (limit) => go('top', { ...query, limit }), 'Rows'),
     ),

@@ -143,7 +143,8 @@ def recipes(options: argparse.Namespace, scratch: Path, clients: Path | None = N
         said = docs_commands.run(shlex.quote(str(rust["first_call"])), cluster, scratch)
     is_right = pattern(["on <n> disks", 'Some("1.0842") at revision 1']).fullmatch(said)
     failures = {"first_call": None if is_right else said}
-    pages = sorted(release.glob("docs/recipes/*.md"))
+    # Release 0.7.0 has the sessions in its manual.
+    pages = sorted([*release.glob("docs/recipes/*.md"), *release.glob("verify/process/manual/recipe_sessions/*.txt")])
     assert pages, "the release has no recipes"
     for page in pages:
         folder = scratch / page.stem

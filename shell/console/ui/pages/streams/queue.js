@@ -41,7 +41,7 @@ const removedNotice = (removed) =>
       'Retention keeps each job of the groups in the stream’s ',
       h('code', 'groups'),
       ' until it is finished, unless a trim removes it. See ',
-      manualLink('docs/reference/streams.md#queues', 'queues'),
+      manualLink('docs/concepts/streams.md#queues', 'queues'),
       '.',
     ),
   );

@@ -1,4 +1,5 @@
-//! The audit log: one JSON record for each event, in a stream of the system keyspace. See `docs/reference/audit.md`.
+//! The audit log: one JSON record for each event, in a stream of the system keyspace.
+//! `docs/operating/security.md` describes the records.
 //!
 //! The record of an administrative call is committed before the call runs. All other records are buffered, and
 //! appended at most once. Their loss leaves a `gap` record. A cluster has no audit stream until its users first change.
