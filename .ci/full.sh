@@ -83,12 +83,6 @@ step_doc() {
     RUSTDOCFLAGS="-D warnings" ci_cargo doc --workspace --no-deps --keep-going --quiet
 }
 
-step site works 10 "the manual's site: its links, and its search in Chromium" xtask workspace markdown mdbook chromium playwright
-step_site() {
-    target/ci/xtask site target/ci/sim
-    "$venv/python3" verify/process/manual/manual_site.py target/site/html
-}
-
 step packages works 20 "the binary has no planted bugs; the files of a release install and work, the console without a network" \
     xtask markdown release chromium playwright ip mount curl jq etcdctl redis-cli kcat go-client typescript-client openssl
 step_packages() {

@@ -115,7 +115,7 @@ provide() {
     fi
     for need in "${others[@]}"; do
         case $need in
-        actionlint | docker-compose | helm | kube-apiserver | kubectl | mdbook | rclone | traefik)
+        actionlint | docker-compose | helm | kube-apiserver | kubectl | rclone | traefik)
             is_installed "$need" || from_conda "${conda[$need]:-$need}" ||
                 { echo "$need is missing: install it, or micromamba" >&2 && return 1; }
             ;;

@@ -4,21 +4,17 @@ use std::{path::PathBuf, process::ExitCode};
 
 mod dist;
 mod files;
-mod site;
 mod tidy;
 
-const USAGE: &str =
-    "usage: cargo xtask tidy | words | limits | site [SIM] | dist [BINARY | --guided [--bolt]]
+const USAGE: &str = "usage: cargo xtask tidy | words | limits | dist [BINARY | --guided [--bolt]]
 
   dist   make the files of a release in target/dist, from BINARY or an optimized build;
          --guided builds twice, and optimizes the second build for the workloads in benches/train.py;
          --bolt then rearranges its code with llvm-bolt
   limits write the values of the constants into docs/reference/limits.md
-  site   build the manual as a site with search in target/site/html; needs mdbook;
-         the lists of faults and invariants come from the simulator SIM, or from a new build
   tidy   check the layout, the documentation and the rules that the compiler cannot check;
          print one line per finding, and exit with status 1 if there are any
-  words  print the words and the budget of each part of the manual";
+  words  print the words of each Markdown file, and their sum";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -39,8 +35,6 @@ fn main() -> ExitCode {
         },
         ["words"] => report(print_words().map(|()| Vec::new())),
         ["limits"] => report(write_limits()),
-        ["site"] => report(site::build(&root(), None)),
-        ["site", simulator] if !simulator.starts_with('-') => report(site::build(&root(), Some(simulator))),
         ["dist"] => package(dist::build::plain(&root())),
         ["dist", "--guided"] => package(dist::build::guided(&root(), false)),
         ["dist", "--guided", "--bolt"] | ["dist", "--bolt", "--guided"] => {
@@ -65,13 +59,13 @@ fn write_limits() -> Result<Vec<PathBuf>, String> {
 }
 
 fn print_words() -> Result<(), String> {
-    let (mut total, mut total_max) = (0, 0);
-    for (part, words) in tidy::budgets::count(&tidy::tracked(&root())?)? {
-        println!("{words:>6} of {:>6}  {}", part.words_max, part.name);
+    let mut total = 0;
+    for page in tidy::tracked(&root())?.iter().filter(|file| file.path.ends_with(".md")) {
+        let words = page.text.split_whitespace().count();
+        println!("{words:>6}  {}", page.path);
         total += words;
-        total_max += part.words_max;
     }
-    println!("{total:>6} of {total_max:>6}  all");
+    println!("{total:>6}  all");
     Ok(())
 }
 

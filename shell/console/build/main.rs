@@ -21,32 +21,25 @@ const MEDIA_TYPES: [(&str, &str); 6] = [
 
 fn main() -> io::Result<()> {
     let out_dir = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
+    let mut all = manual::files()?;
+    println!("cargo::rerun-if-changed=ui");
+    for source in files(Path::new("ui"))? {
+        let path = source.strip_prefix("ui").expect("the file is in the folder");
+        all.insert(path.display().to_string(), fs::read(&source)?);
+    }
     let mut items = Vec::new();
-    for (folder, url) in [("ui", "/ui"), ("../../docs", "/ui/docs")] {
-        println!("cargo::rerun-if-changed={folder}");
-        for source in files(Path::new(folder))? {
-            let mut path = source.strip_prefix(folder).expect("the file is in the folder").to_owned();
-            if path.starts_with(manual::OMITTED) {
-                continue;
-            }
-            let mut content = fs::read(&source)?;
-            if path.extension().is_some_and(|own| own == "md") {
-                content =
-                    manual::page(&String::from_utf8_lossy(&content), path.components().count() - 1).into();
-                path.set_extension("html");
-            }
-            let known =
-                MEDIA_TYPES.iter().find(|(known, _)| path.extension().is_some_and(|own| own == *known));
-            let Some((_, media_type)) = known else { continue };
-            let mut hasher = DefaultHasher::new();
-            hasher.write(&content);
-            let (path, hash, number) = (format!("{url}/{}", path.display()), hasher.finish(), items.len());
-            fs::write(out_dir.join(number.to_string()), content)?;
-            items.push(format!(
-                "StaticFile {{ path: {path:?}, media_type: {media_type:?}, hash: {hash}, \
-                 content: include_bytes!(concat!(env!(\"OUT_DIR\"), \"/{number}\")) }},\n"
-            ));
-        }
+    for (path, content) in all {
+        let extension = path.rsplit('.').next();
+        let known = MEDIA_TYPES.iter().find(|(known, _)| extension == Some(*known));
+        let Some((_, media_type)) = known else { continue };
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&content);
+        let (path, hash, number) = (format!("/ui/{path}"), hasher.finish(), items.len());
+        fs::write(out_dir.join(number.to_string()), content)?;
+        items.push(format!(
+            "StaticFile {{ path: {path:?}, media_type: {media_type:?}, hash: {hash}, \
+             content: include_bytes!(concat!(env!(\"OUT_DIR\"), \"/{number}\")) }},\n"
+        ));
     }
     fs::write(out_dir.join("files.rs"), format!("&[\n{}]\n", items.concat()))
 }

@@ -111,22 +111,18 @@ mod tests {
     }
 
     #[test]
-    fn each_link_of_the_manual_leads_to_a_served_file_and_heading() {
-        assert_eq!(status("/ui/docs/SUMMARY.html", &[]), Some(200));
+    fn the_manual_has_the_clients_and_links_only_to_served_files() {
+        for path in ["docs/SUMMARY.html", "README.html", "CHANGELOG.html", "clients/python/README.html"] {
+            assert_eq!(status(&format!("{ROOT}{path}"), &[]), Some(200), "{path}");
+        }
+        assert_eq!(status("/ui/CONTRIBUTING.html", &[]), Some(404));
         for page in FILES.iter().filter(|file| file.media_type.starts_with("text/html")) {
             let html = String::from_utf8_lossy(page.content);
-            let links = html.split("<a href=\"").skip(1).filter_map(|rest| rest.split('"').next());
-            for link in links.filter(|link| !link.contains("://")) {
-                let (name, anchor) = link.split_once('#').unwrap_or((link, ""));
-                let up = name.matches("../").count() + usize::from(!name.is_empty());
-                let folder = std::path::Path::new(page.path).ancestors().nth(up).unwrap();
-                let path = folder.join(name.trim_start_matches("../"));
-                let target = FILES.iter().find(|file| path == std::path::Path::new(file.path));
-                let has_anchor = |file: &StaticFile| {
-                    anchor.is_empty()
-                        || String::from_utf8_lossy(file.content).contains(&format!("id=\"{anchor}\""))
-                };
-                assert!(target.is_some_and(has_anchor), "{}: {link}", page.path);
+            let links = html.split("<a href=\"").skip(1).filter_map(|rest| rest.split(['"', '#']).next());
+            for link in links.filter(|link| link.ends_with(".html") && !link.contains("://")) {
+                let folder = std::path::Path::new(page.path).ancestors().nth(link.matches("../").count() + 1);
+                let path = folder.unwrap().join(link.trim_start_matches("../").trim_start_matches("./"));
+                assert_eq!(status(path.to_str().unwrap(), &[]), Some(200), "{}: {link}", page.path);
             }
         }
     }

@@ -35,9 +35,15 @@ def api(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
         expect(page.get_by_role("table", name="Field")).to_contain_text("retry_safe")
 
         page.goto(f"{tab.url}{page.get_by_role('link', name='Manual', exact=True).get_attribute('href')}")
-        page.get_by_role("link", name="Observe a cluster").click()
-        expect(page.get_by_role("heading", level=1)).to_have_text("Observe a cluster")
+        expect(page.locator("article abbr")).to_have_count(0)
+        sidebar = page.get_by_role("navigation", name="Contents")
+        sidebar.get_by_role("link", name="Python client").click()
+        expect(page.get_by_role("heading", level=1)).to_contain_text("Python")
+        expect(sidebar.locator("[aria-current]")).to_have_text("Python client")
         tab.review("manual")
+        page.get_by_role("searchbox").fill("renew a certificate")
+        page.get_by_role("link", name="\u203a Renew a certificate").first.click()
+        expect(page.get_by_role("heading", name="Renew a certificate", exact=True)).to_be_in_viewport()
     return f"{len(document['paths'])} paths, their bodies and the manual open"
 
 

@@ -24,6 +24,15 @@ pub fn find<'a>(files: &'a [SourceFile], path: &str) -> Option<&'a SourceFile> {
     files.iter().find(|file| file.path == path)
 }
 
+/// Checks that the contents list every page below `docs/`. A node serves only the listed pages.
+pub fn check_contents(files: &[SourceFile]) -> Vec<String> {
+    let contents = find(files, SUMMARY).map_or("", |file| file.text.as_str());
+    let listed: BTreeSet<String> = links(contents).map(|link| resolve("docs", link)).collect();
+    let pages = files.iter().filter(|file| file.path.starts_with("docs/") && file.path.ends_with(".md"));
+    let unlisted = pages.filter(|page| page.path != SUMMARY && !listed.contains(&page.path));
+    unlisted.map(|page| format!("{SUMMARY}: no line for {}", page.path)).collect()
+}
+
 fn check_error_pages(files: &[SourceFile]) -> Vec<String> {
     let Some(errors) = find(files, ERRORS) else { return vec![format!("{ERRORS} is missing")] };
     let arms = errors.text.lines().filter_map(|line| line.trim().strip_prefix("ErrorCode::"));
@@ -100,7 +109,7 @@ fn anchored(text: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Returns the targets of relative Markdown links, without fragments. A call such as `f[T](x)` in a block of code is
 /// no link.
-pub fn links(text: &str) -> impl Iterator<Item = &str> {
+fn links(text: &str) -> impl Iterator<Item = &str> {
     text.split("```").step_by(2).flat_map(|prose| prose.split("](").skip(1)).filter_map(|rest| {
         let target = rest.split([')', '#', ' ']).next().unwrap_or_default();
         let relative = !target.is_empty() && !target.contains("://") && !target.starts_with('/');
@@ -109,7 +118,7 @@ pub fn links(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Resolves a relative link to a path from the repository's root.
-pub fn resolve(folder: &str, link: &str) -> String {
+fn resolve(folder: &str, link: &str) -> String {
     let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
     for part in link.split('/') {
         match part {

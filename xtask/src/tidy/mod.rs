@@ -2,11 +2,10 @@
 
 use std::{path::Path, process::Command};
 
-pub mod budgets;
 mod builds;
 mod defaults;
 mod directions;
-pub mod docs;
+mod docs;
 mod exclusions;
 mod floors;
 mod guarantees;
@@ -57,7 +56,7 @@ pub fn run(root: &Path) -> Result<Vec<String>, String> {
     findings.extend(directions::check_modules(&files));
     findings.extend(floors::check(&files));
     findings.extend(docs::check(&files));
-    findings.extend(budgets::check(&files));
+    findings.extend(docs::check_contents(&files));
     findings.extend(exclusions::check(&files));
     findings.extend(marks::check(&files));
     findings.extend(metrics::check(&files));

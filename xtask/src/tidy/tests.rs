@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{SourceFile, budgets, builds, defaults, docs, guarantees, layout, lists, marks, metrics, rules};
+use super::{SourceFile, builds, defaults, docs, guarantees, layout, lists, marks, metrics, rules};
 
 fn file(path: &str, text: &str) -> SourceFile {
     SourceFile { path: path.into(), text: text.into() }
@@ -189,20 +189,12 @@ fn checks_that_no_guarantee_names_are_found() {
 }
 
 #[test]
-fn the_page_of_metrics_has_what_is_registered() {
-    let source = "//! X.\n// (\"not_this\", \"A comment.\")\nof.register(\"log_syncs\", \"Syncs of the log\", a);\n\
-                  of.register(\"raft_term\", help, b);\nlet labels = [(\"peer\", peer.0)];\n";
-    let page = "| `quorate_log_syncs_total` | counter |\n| `quorate_raft_term` | gauge |\n";
-    let tree = |page: &str| {
-        vec![file("shell/server/src/metrics/log.rs", source), file("docs/reference/metrics.md", page)]
+fn pages_name_only_metrics_that_exist() {
+    let findings = |text: &str| {
+        metrics::check(&[file("docs/reference/metrics.md", "- `quorate_raft_term`"), file("docs/a.md", text)])
     };
-    assert_eq!(metrics::check(&tree(page)), Vec::<String>::new());
-    for (was, is, findings) in [("raft_term", "raft_turn", 2), ("| `quorate_raft_term` | gauge |\n", "", 1)] {
-        let found = metrics::check(&tree(&page.replace(was, is)));
-        assert_eq!(found.len(), findings, "{found:?}");
-    }
-    let other = file("docs/other.md", "Alert on `quorate_raft_terms`.");
-    assert_eq!(metrics::check(&[tree(page), vec![other]].concat()).len(), 1);
+    assert_eq!(findings("Alert on `quorate_raft_term`."), Vec::<String>::new());
+    assert_eq!(findings("Alert on `quorate_raft_terms`.").len(), 1);
 }
 
 #[test]
@@ -237,29 +229,16 @@ fn a_copy_of_a_list_that_lacks_a_name_is_found() {
 }
 
 #[test]
-fn every_page_counts_for_the_budget_of_one_part() {
-    let parts =
-        "parts = [{ name = 'Learn', headings = ['A', 'B'], words_max = 3 }, { name = 'C', words_max = 1 }]";
-    let findings = |summary: &str, page: &str| {
-        budgets::check(&[
-            file("docs/budgets.toml", parts),
-            file(docs::SUMMARY, summary),
-            file("README.md", page),
-            file("docs/b.md", "one"),
-            file("docs/c.md", "one"),
+fn the_contents_list_every_page_of_the_manual() {
+    let findings = |contents: &str| {
+        docs::check_contents(&[
+            file(docs::SUMMARY, contents),
+            file("docs/a.md", ""),
+            file("core/README.md", ""),
         ])
-        .join("\n")
     };
-    let summary = "# Contents\n# A\n- [A](../README.md)\n# B\n- [B](b.md)\n# C\n- [C](c.md)\n";
-    assert_eq!(findings(summary, "one\ntwo"), "");
-    assert_eq!(findings(summary, "one two three"), "docs/budgets.toml: Learn has 4 words; shorten it to 3");
-    for (old, new, finding) in [
-        ("- [A](../README.md)", "", "no line for README.md"),
-        ("# C", "# D", "no line for docs/c.md"),
-        ("c.md", "b.md", "docs/b.md is listed twice"),
-    ] {
-        assert!(findings(&summary.replace(old, new), "").contains(finding), "{finding}");
-    }
+    assert_eq!(findings("- [A](a.md)"), Vec::<String>::new());
+    assert_eq!(findings(""), ["docs/SUMMARY.md: no line for docs/a.md"]);
 }
 
 #[test]

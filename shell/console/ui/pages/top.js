@@ -10,7 +10,12 @@ import { printable } from '../lib/value.js';
 
 const LIMITS = ['10', '25', '50'];
 /** The page of each kind of row, and its parameter for the name. @type {Record<string, string[]>} */
-const PLACES = { key: ['keys', 'key'], range: ['keys', 'start'], lock: ['locks', 'lock'], stream: ['streams', 'stream'] };
+const PLACES = {
+  key: ['keys', 'key'],
+  range: ['keys', 'start'],
+  lock: ['locks', 'lock'],
+  stream: ['streams', 'stream'],
+};
 /** @type {Column} */
 const KEYSPACE = { title: 'Keyspace', cell: (row) => row.keyspace };
 /** @type {Column} */
