@@ -51,6 +51,8 @@ mod positions;
 mod problem;
 mod provisional;
 mod receipt;
+#[cfg(test)]
+mod reference;
 mod replicas;
 mod rewind;
 mod route;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
+use gateway::metrics::Registry;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{
@@ -11,7 +12,7 @@ use prometheus_client::{
         gauge::Gauge,
         histogram::{Histogram, exponential_buckets},
     },
-    registry::{Registry, Unit},
+    registry::Unit,
 };
 
 /// Labels of a request. Every value is from a fixed set, so that clients cannot create series.
@@ -52,10 +53,15 @@ impl HttpMetrics {
             connections: Gauge::default(),
         };
         let (requests, seconds) = (metrics.requests.clone(), metrics.seconds.clone());
-        registry.register("http_requests", "HTTP requests answered", requests);
-        let help = "Time from a request's head to its response";
+        registry.register(
+            "http_requests",
+            "Answered HTTP requests. `method` is `GET`, `HEAD`, `PUT`, `DELETE` or `other`; `route` is the \
+             path's pattern. Labels: method, route, status",
+            requests,
+        );
+        let help = "Time from receiving a request's headers to its response. Labels: method, route";
         registry.register_with_unit("http_request", help, Unit::Seconds, seconds);
-        let help = "Requests that clients saved with batches and pipelines";
+        let help = "HTTP requests that clients avoided by sending a `batch` or a `pipeline`. Label: by";
         registry.register("http_calls_saved", help, metrics.saved.clone());
         registry.register("http_connections", "Open HTTP connections", metrics.connections.clone());
         metrics

@@ -160,7 +160,7 @@ impl IntoResponse for HttpProblem {
 }
 
 /// Default status of each code.
-fn status(code: ErrorCode) -> StatusCode {
+pub(crate) fn status(code: ErrorCode) -> StatusCode {
     match code {
         ErrorCode::NoQuorum | ErrorCode::TooStale | ErrorCode::NotLeader | ErrorCode::Unavailable => {
             StatusCode::SERVICE_UNAVAILABLE
@@ -185,7 +185,7 @@ fn status(code: ErrorCode) -> StatusCode {
     }
 }
 
-fn title(code: ErrorCode) -> &'static str {
+pub(crate) fn title(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::NoQuorum => "No majority of the replicas responds",
         ErrorCode::TooStale => "No replica that can be reached is new enough",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gateway::metrics::bytes_counter;
+use gateway::metrics::{Registry, bytes_counter};
 use kafka::{Api, Code};
 use prometheus_client::{
     metrics::{
@@ -11,7 +11,7 @@ use prometheus_client::{
         gauge::Gauge,
         histogram::{Histogram, exponential_buckets},
     },
-    registry::{Registry, Unit},
+    registry::Unit,
 };
 
 type Label = [(&'static str, &'static str); 1];
@@ -32,24 +32,22 @@ impl KafkaMetrics {
     pub fn register(registry: &mut Registry) -> KafkaMetrics {
         let metrics = KafkaMetrics {
             connections: Gauge::default(),
-            received: bytes_counter(registry, "kafka_received", "Bytes of Kafka requests"),
-            sent: bytes_counter(registry, "kafka_sent", "Bytes of Kafka responses"),
+            received: bytes_counter(registry, "kafka_received", "Bytes of requests"),
+            sent: bytes_counter(registry, "kafka_sent", "Bytes of responses"),
             requests: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.000_25, 4.0, 10))),
             failed_batches: Family::default(),
             disconnects: Family::default(),
         };
-        registry.register(
-            "kafka_connections",
-            "Open connections of Kafka clients",
-            metrics.connections.clone(),
-        );
-        let help = "Time from a Kafka request to its response";
+        registry.register("kafka_connections", "Open connections", metrics.connections.clone());
+        let help = "Time from a request to its response, including time spent waiting in a fetch or a rebalance. \
+             Label: api";
         registry.register_with_unit("kafka_request", help, Unit::Seconds, metrics.requests.clone());
-        let help = "Produced batches that were answered with an error";
+        let help = "Batches from producers that were answered with an error. Label: code";
         registry.register("kafka_failed_batches", help, metrics.failed_batches.clone());
         registry.register(
             "kafka_disconnects",
-            "Ended connections of Kafka clients",
+            "Closed connections, by reason: `client`, `timeout`, `invalid`, `denied`, `stale`, `failed` or \
+             `stopping`. Label: reason",
             metrics.disconnects.clone(),
         );
         metrics

@@ -16,6 +16,7 @@ mod placer;
 mod process;
 mod provisional;
 mod redis;
+mod registry;
 mod scrub;
 mod standby;
 mod transactions;
@@ -38,7 +39,7 @@ use prometheus_client::{
         gauge::Gauge,
         histogram::{Histogram, exponential_buckets},
     },
-    registry::{Registry, Unit},
+    registry::Unit,
 };
 use types::NodeId;
 
@@ -47,6 +48,7 @@ pub use background::BackgroundFailures;
 pub(crate) use groups::GroupMetrics;
 pub(crate) use lanes::{LaneCounters, LaneMetrics};
 pub use leaders::LeaderChanges;
+pub use registry::Registry;
 
 pub use crate::peer::{LinkMetrics, PeerMetrics};
 use idempotency::IdempotencyMetrics;
@@ -127,25 +129,31 @@ impl Default for Metrics {
             reads_with_shared_proof: counter(
                 of,
                 "reads_with_shared_proof",
-                "Strong reads that reused the leadership confirmation of a concurrent read",
+                "Strong reads that bypassed the event loop by reusing the leadership confirmation of a concurrent \
+             read",
             ),
             shared_keep_alives: counter(
                 of,
                 "shared_keep_alives",
-                "Keep-alives that shared the request of a concurrent keep-alive",
+                "Keep-alives that shared the request of a concurrent keep-alive, and so its forward and its \
+             confirmation",
             ),
             provisional: ProvisionalMetrics::register(of),
             idempotency: IdempotencyMetrics::register(of),
             log_syncs: counter(
                 of,
                 "log_syncs",
-                "Appends to the write-ahead log, each one write and one sync",
+                "Appends to the write-ahead log; each is one write and one sync",
             ),
-            log_batches: counter(of, "log_batches", "Batches in these appends"),
-            log_bytes: bytes_counter(of, "log_appended", "Bytes appended to the write-ahead log"),
+            log_batches: counter(of, "log_batches", "Batches appended to the log"),
+            log_bytes: bytes_counter(of, "log_appended", "Bytes appended to the log"),
             log_append_seconds: seconds(),
-            log_disk_bytes: gauge(of, "log_disk", "Length of all log files", Unit::Bytes),
-            log_segments_freed: counter(of, "log_segments_freed", "Log segments removed after checkpoints"),
+            log_disk_bytes: gauge(of, "log_disk", "Total size of the write-ahead log's files", Unit::Bytes),
+            log_segments_freed: counter(
+                of,
+                "log_segments_freed",
+                "Log segments that checkpoints made unnecessary",
+            ),
             checkpoints: counter(of, "checkpoints", "Checkpoints that became durable"),
             checkpoints_without_space: counter(
                 of,
@@ -156,13 +164,18 @@ impl Default for Metrics {
             installs: counter(
                 of,
                 "snapshot_installs",
-                "Snapshots from a leader that replaced a group's state",
+                "Times that a group's state was replaced with a leader's snapshot",
             ),
-            disk_free_bytes: gauge(of, "disk_free", "Free space of the data directory's disk", Unit::Bytes),
+            disk_free_bytes: gauge(
+                of,
+                "disk_free",
+                "Free space on the data directory's file system",
+                Unit::Bytes,
+            ),
             last_backup_seconds: gauge(
                 of,
                 "last_backup_timestamp",
-                "End of the last complete backup of the cluster, or 0",
+                "Unix time at which the last complete backup of the cluster ended, or 0; the same on every node",
                 Unit::Seconds,
             ),
             registry: Mutex::default(),
@@ -172,11 +185,27 @@ impl Default for Metrics {
             leaders: LeaderChanges::default(),
         };
         let append = metrics.log_append_seconds.clone();
-        registry.register_with_unit("log_append", "Time of one append with its sync", Unit::Seconds, append);
+        registry.register_with_unit(
+            "log_append",
+            "Duration of an append to the log, including its sync",
+            Unit::Seconds,
+            append,
+        );
         let rounds = metrics.round_seconds.clone();
-        registry.register_with_unit("round", "Time in rounds of the event loop", Unit::Seconds, rounds);
+        registry.register_with_unit(
+            "round",
+            "Time that the event loop has spent working. At nearly one second per second, the node is at its \
+             limit",
+            Unit::Seconds,
+            rounds,
+        );
         let checkpoint = metrics.checkpoint_seconds.clone();
-        registry.register_with_unit("checkpoint", "Time of one checkpoint", Unit::Seconds, checkpoint);
+        registry.register_with_unit(
+            "checkpoint",
+            "Duration of a checkpoint, without its pauses",
+            Unit::Seconds,
+            checkpoint,
+        );
         Metrics { registry: Mutex::new(registry), ..metrics }
     }
 }
@@ -239,7 +268,7 @@ impl Metrics {
         let mut text = String::new();
         for registry in [&self.registry, &self.common] {
             let registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
-            text::encode_registry(&mut text, &registry).expect("writing to a string does not fail");
+            registry.encode(&mut text).expect("writing to a string does not fail");
         }
         text::encode_eof(&mut text).expect("writing to a string does not fail");
         text

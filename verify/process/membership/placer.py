@@ -50,7 +50,7 @@ def grow(operator: Operator) -> None:
     operator.expect("dev add --data --count 2", "node 4 is a data node")
     wait_until("a warning of the hold", lambda: "placer: " in operator.run("status"), every=0.5)
     metrics = operator.cluster.ask(0, "GET", "/metrics")[2].decode()
-    assert 'quorate_placer_obstacles{cause="held"} 1' in metrics and "quorate_placer_held 1" in metrics
+    assert 'quorate_placer_obstacles{cause="held"} 1' in metrics and "\nquorate_placer_held 1" in metrics
     assert operator.holders() == [[0, 1, 2]] * 4
     operator.expect(f"status {ORDERS}", "data nodes 3, 4", at=3)
     operator.run("placer release")

@@ -85,3 +85,22 @@ mod tests {
         assert_eq!(cases("a\nb\n----\nold\n\nc\n", joined), "a\nb\n----\nab\n\nc\n----\nc\n");
     }
 }
+
+/// The line of a page below which everything is generated.
+const GENERATED: &str = "<!-- UPDATE=1 cargo test generates the rest of this page. -->\n";
+
+/// Compares the generated part of a manual's page with `text`. The path starts at the repository's root.
+///
+/// # Panics
+/// If they differ, and `UPDATE` is not set.
+pub fn check_page(page: &str, text: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page);
+    let written = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{page}: {error}"));
+    let (prose, _) = written.split_once(GENERATED).unwrap_or_else(|| panic!("{page} lacks {GENERATED}"));
+    let current = format!("{prose}{GENERATED}\n{text}");
+    if std::env::var_os("UPDATE").is_some() {
+        fs::write(&path, current).expect("it can be written");
+    } else {
+        assert!(written == current, "{page} differs from the code; UPDATE=1 writes it again");
+    }
+}

@@ -35,11 +35,3 @@ fn an_unknown_reason_counts_as_none() {
 fn a_message_cannot_lose_the_phrase_of_its_reason() {
     let _ = Problem::not_applied(ErrorCode::InvalidArgument, "not here", "").because(Reason::Leaderless);
 }
-
-#[test]
-fn the_reference_names_every_reason() {
-    let page = std::fs::read_to_string("../../docs/reference/http-api.md").unwrap();
-    for reason in Reason::ALL {
-        assert!(page.contains(&format!("| `{}` |", reason.name())), "{reason:?}");
-    }
-}

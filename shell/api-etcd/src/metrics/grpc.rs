@@ -2,10 +2,10 @@
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
+use gateway::metrics::Registry;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},
-    registry::Registry,
 };
 use tonic::Code;
 
@@ -74,9 +74,21 @@ impl GrpcMetrics {
         let buckets: fn() -> Histogram = || Histogram::new(BUCKETS);
         let seconds = Family::<Method, Histogram, _>::new_with_constructor(buckets);
         let (received_bytes, sent_bytes) = (Counter::default(), Counter::default());
-        registry.register("grpc_server_started", "gRPC calls started", started.clone());
-        registry.register("grpc_server_handled", "gRPC calls ended, by their status", handled.clone());
-        registry.register("grpc_server_handling_seconds", "Time of a gRPC call", seconds.clone());
+        registry.register(
+            "grpc_server_started",
+            "gRPC calls started. Labels: grpc_type, grpc_service, grpc_method",
+            started.clone(),
+        );
+        registry.register(
+            "grpc_server_handled",
+            "gRPC calls ended. Labels: grpc_type, grpc_service, grpc_method, grpc_code",
+            handled.clone(),
+        );
+        registry.register(
+            "grpc_server_handling_seconds",
+            "Duration of a gRPC call. Labels: grpc_type, grpc_service, grpc_method",
+            seconds.clone(),
+        );
         let help = "Bytes of messages from gRPC clients";
         registry.register("etcd_network_client_grpc_received_bytes", help, received_bytes.clone());
         let help = "Bytes of messages to gRPC clients";

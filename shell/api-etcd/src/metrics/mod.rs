@@ -11,6 +11,7 @@ use std::{
 
 use gateway::{
     Gateway, ReplicaView,
+    metrics::Registry,
     metrics::{LinkMetrics, Metrics, PeerMetrics, StatusMetrics},
 };
 use node::NodeStatus;
@@ -22,7 +23,6 @@ use prometheus_client::{
         counter::{ConstCounter, Counter},
         gauge::Gauge,
     },
-    registry::Registry,
 };
 use types::{NodeId, Role};
 
@@ -73,22 +73,26 @@ impl EtcdMetrics {
         let grpc = GrpcMetrics::register(registry, methods);
         let metrics = EtcdMetrics { keyspace, disk_free_bytes_min, grpc, ..EtcdMetrics::default() };
         let gauges = [
-            ("etcd_server_has_leader", "Whether this member knows a leader", &metrics.has_leader),
-            ("etcd_server_is_leader", "Whether this member leads", &metrics.is_leader),
+            ("etcd_server_has_leader", "1 if the node knows a leader", &metrics.has_leader),
+            ("etcd_server_is_leader", "1 if the node leads", &metrics.is_leader),
             (
                 "etcd_server_proposals_pending",
-                "Changes by etcd clients that are not committed yet",
+                "etcd API writes that are waiting to be committed",
                 &metrics.proposals_pending,
             ),
-            ("etcd_mvcc_db_total_size_in_bytes", "Length of the state file", &metrics.size_bytes),
+            (
+                "etcd_mvcc_db_total_size_in_bytes",
+                "Size of the files that hold all keyspaces and their history",
+                &metrics.size_bytes,
+            ),
             (
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
-                "Bytes of live keys and values of all keyspaces",
+                "Bytes of live keys and values in all keyspaces",
                 &metrics.used_bytes,
             ),
             (
                 "etcd_server_quota_backend_bytes",
-                "Length of the state file at which writes are rejected, because of the quota or the disk",
+                "Size that the state file can reach before the contract's quota or a full disk stops writes",
                 &metrics.quota_bytes,
             ),
         ];
@@ -98,23 +102,23 @@ impl EtcdMetrics {
         let counters = [
             (
                 "etcd_server_leader_changes_seen",
-                "Leader changes that this member has seen",
+                "Leader changes that the node has seen",
                 &metrics.leader_changes,
             ),
-            ("etcd_server_proposals_committed", "Entries known committed", &metrics.committed),
+            ("etcd_server_proposals_committed", "Entries known to be committed", &metrics.committed),
             ("etcd_server_proposals_applied", "Entries applied", &metrics.applied),
             (
                 "etcd_server_proposals_failed",
-                "Changes by etcd clients that failed without a leader or timed out",
+                "etcd API writes that found no leader or timed out",
                 &metrics.proposals_failed,
             ),
         ];
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
-        let fsync = "Time of one append to the write-ahead log, with its sync";
+        let fsync = "Duration of an append to the log, including its sync";
         registry.register("etcd_disk_wal_fsync_duration_seconds", fsync, all.log_append_seconds.clone());
-        let commit = "Time of one checkpoint of the state file";
+        let commit = "Duration of a checkpoint, without its pauses";
         registry.register(
             "etcd_disk_backend_commit_duration_seconds",
             commit,
@@ -175,11 +179,16 @@ type Count = fn(&LinkMetrics) -> u64;
 
 /// Name, description, label of the other member, and the counter.
 const COUNTS: [(&str, &str, &str, Count); 3] = [
-    ("etcd_network_peer_sent_bytes", "Bytes sent to a member", "To", |link| link.bytes_sent.get()),
-    ("etcd_network_peer_received_bytes", "Bytes received from a member", "From", |link| {
+    (
+        "etcd_network_peer_sent_bytes",
+        "Bytes sent to a member; the label is the member's ID in hexadecimal. Label: To",
+        "To",
+        |link| link.bytes_sent.get(),
+    ),
+    ("etcd_network_peer_received_bytes", "Bytes received from a member. Label: From", "From", |link| {
         link.bytes_received.get()
     }),
-    ("etcd_network_peer_sent_failures", "Messages to a member that were dropped", "To", |link| {
+    ("etcd_network_peer_sent_failures", "Dropped messages to a member. Label: To", "To", |link| {
         link.messages_dropped.get()
     }),
 ];
@@ -196,7 +205,8 @@ impl Collector for EtcdPeers {
                 ConstCounter::new(count(link)).encode(family.encode_family(&labels)?)?;
             }
         }
-        let (name, help) = ("etcd_network_peer_round_trip_time_seconds", "Round trip time to a member");
+        let (name, help) =
+            ("etcd_network_peer_round_trip_time_seconds", "Round-trip time to a member. Label: To");
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (peer, link) in &links {
             link.round_trip.seconds.encode(family.encode_family(&[("To", id(peer))])?)?;

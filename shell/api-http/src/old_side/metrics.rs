@@ -18,7 +18,7 @@ pub(crate) struct SplitMetric {
 impl SplitMetric {
     pub(crate) fn register(api: &Arc<HttpApi>) {
         let (metrics, is_split) = (api.gateway.metrics(), Gauge::default());
-        let help = "1 while this node finds removed nodes that accept writes";
+        let help = "1 while this survivor of a recovery finds removed nodes that accept writes";
         metrics.register(|registry| registry.register("split", help, is_split.clone()));
         metrics.follow_status(Arc::new(SplitMetric { api: Arc::downgrade(api), is_split }));
     }

@@ -110,6 +110,38 @@ mod tests {
         }
     }
 
+    /// The lines of a command and its subcommands in the manual.
+    fn entries(parent: &str, command: &Command) -> String {
+        if command.is_hide_set() || command.get_name() == "help" {
+            return String::new();
+        }
+        let (name, mut text) = (format!("{parent}{}", command.get_name()), String::new());
+        if !command.is_subcommand_required_set() {
+            let is_own = |argument: &&clap::Arg| {
+                !argument.is_hide_set() && argument.get_help_heading() != Some("Cluster")
+            };
+            let flags = command.get_arguments().filter(is_own).filter_map(clap::Arg::get_long);
+            let flags =
+                flags.filter(|flag| !["help", "json"].contains(flag)).map(|flag| format!(" `--{flag}`"));
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            text += &format!("- **{name}**: {}.{}\n", about.trim_end_matches('.'), String::from_iter(flags));
+        }
+        text.extend(command.get_subcommands().map(|inner| entries(&format!("{name} "), inner)));
+        text
+    }
+
+    #[test]
+    fn the_manual_lists_every_command_and_flag() {
+        let mut root = Cli::command();
+        root.build();
+        let group = |(purpose, heading): (Purpose, &str)| {
+            let members =
+                root.get_subcommands().filter(|command| command.get_display_order() == purpose as usize);
+            format!("## {heading}\n\n{}", String::from_iter(members.map(|command| entries("", command))))
+        };
+        scripts::check_page("docs/reference/commands.md", &HEADINGS.map(group).join("\n"));
+    }
+
     #[test]
     fn the_commands_of_a_newcomer_are_on_top() {
         for line in ["quorate", "quorate -h", "quorate --help", "quorate help"] {

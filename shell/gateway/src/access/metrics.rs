@@ -46,8 +46,16 @@ impl Collector for AccessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Some(access) = self.0.upgrade() else { return Ok(()) };
         for (name, help, counters) in [
-            ("access_denials", "Requests that lacked a permission", &access.counters.denials),
-            ("access_failed_logins", "Logins with a wrong credential", &access.counters.failed_logins),
+            (
+                "access_denials",
+                "Requests rejected because they lacked a permission. Label: api",
+                &access.counters.denials,
+            ),
+            (
+                "access_failed_logins",
+                "Logins with a wrong password, token or session. Label: api",
+                &access.counters.failed_logins,
+            ),
         ] {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             for api in Api::ALL {
@@ -56,8 +64,10 @@ impl Collector for AccessCollector {
                 ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
             }
         }
-        let (name, help) =
-            ("access_issuer_keys_age_seconds", "Time since this node fetched an issuer's keys");
+        let (name, help) = (
+            "access_issuer_keys_age_seconds",
+            "Time since this node fetched the keys, or started. Label: issuer",
+        );
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (issuer, status) in access.key_fetches.statuses() {
             ConstGauge::new(status.age.as_secs_f64())
@@ -65,12 +75,12 @@ impl Collector for AccessCollector {
         }
         let age_s = access.proof_age_ms() as f64 / 1e3;
         for (name, help, value) in [
-            ("access_proof_age_seconds", "Time since a majority confirmed this node's users", age_s),
             (
-                "access_enforced",
-                "Whether the stored users are the only way in",
-                f64::from(access.is_enforced()),
+                "access_proof_age_seconds",
+                "Time since a majority confirmed this node's copy of the users; normally below 1",
+                age_s,
             ),
+            ("access_enforced", "1 after `quorate access enable`", f64::from(access.is_enforced())),
         ] {
             ConstGauge::new(value).encode(encoder.encode_descriptor(
                 name,

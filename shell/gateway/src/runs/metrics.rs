@@ -7,11 +7,11 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use host::metrics::Registry;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
     metrics::MetricType,
-    registry::Registry,
 };
 use runs::{Counts, State};
 
@@ -72,24 +72,26 @@ impl RunMetrics {
 impl Collector for RunMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let series = lock(&self.0);
-        let help = "Runs of a durable function, by state.";
+        let help = "Runs that are `queued`, `running`, `waiting`, `completed`, `failed` or `cancelled`. Labels: \
+             keyspace, function, state";
         let mut family = encoder.encode_descriptor("runs", help, None, MetricType::Gauge)?;
         for (name, counts) in &series.counts {
             for state in State::ALL {
                 family.encode_family(&labels(name, Some(state)))?.encode_gauge(&(counts.of(state) as i64))?;
             }
         }
-        let help = "Waiting runs whose time passed more than a minute ago.";
+        let help = "Waiting runs whose time passed more than a minute ago. Labels: keyspace, function";
         let mut family = encoder.encode_descriptor("runs_overdue", help, None, MetricType::Gauge)?;
         for (name, counts) in &series.counts {
             family.encode_family(&labels(name, None))?.encode_gauge(&(counts.overdue as i64))?;
         }
-        let help = "1 while the numbers of a function's runs are lower bounds.";
+        let help = "1 while the numbers of a function's runs are lower bounds. Labels: keyspace, function";
         let mut family = encoder.encode_descriptor("runs_count_partial", help, None, MetricType::Gauge)?;
         for (name, counts) in &series.counts {
             family.encode_family(&labels(name, None))?.encode_gauge(&i64::from(counts.is_partial))?;
         }
-        let help = "Ends of runs that this node has recorded.";
+        let help = "Runs that have ended as `completed`, `failed` or `cancelled`. An end whose write had an unknown \
+             outcome can be missing. Labels: keyspace, function, state";
         let mut family = encoder.encode_descriptor("runs_ended", help, None, MetricType::Counter)?;
         for (name, ends) in &series.ends {
             for (state, count) in FINAL_STATES.into_iter().zip(ends) {

@@ -14,7 +14,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use prometheus_client::registry::Registry;
+use host::metrics::Registry;
 use tokio::time::Instant;
 use types::GroupId;
 

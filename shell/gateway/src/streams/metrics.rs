@@ -6,12 +6,11 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use host::metrics::{counter, label_value};
+use host::metrics::{Registry, counter, label_value};
 use prometheus_client::{
     collector::Collector,
     encoding::DescriptorEncoder,
     metrics::{MetricType, counter::Counter, gauge::Gauge},
-    registry::Registry,
 };
 
 use stream::{DelayedCounts, JobState, WaitReason};
@@ -39,11 +38,12 @@ impl StreamMetrics {
     pub(crate) fn register(registry: &mut Registry) -> StreamMetrics {
         let (lags, lags_incomplete) = (Lags::default(), Gauge::default());
         registry.register_collector(Box::new(lags.clone()));
-        let help = "Whether the lag of some consumer groups is missing or outdated";
+        let help = "1 if this scrape omits the lag or the jobs of some consumer groups, or if their count is five \
+             minutes old";
         registry.register("consumer_lag_incomplete", help, lags_incomplete.clone());
         let (delays, delays_incomplete) = (DelayGauges::default(), Gauge::default());
         registry.register_collector(Box::new(delays.clone()));
-        let help = "Whether the numbers of some streams' delayed records are missing";
+        let help = "1 if this scrape omits the delayed records of some streams";
         registry.register("delayed_incomplete", help, delays_incomplete.clone());
         StreamMetrics {
             census: Census::default(),
@@ -124,28 +124,51 @@ fn labels(lag: &Lag) -> [(&str, &str); 3] {
 type LagGauge = (&'static str, &'static str, fn(&Backlog) -> Option<u64>);
 
 const GAUGES: [LagGauge; 8] = [
-    ("consumer_lag_records", "Offsets that a group has yet to commit.", |backlog| Some(backlog.lag()?.0)),
-    ("consumer_lag_milliseconds", "Age of a group's oldest uncommitted record.", |backlog| {
-        Some(backlog.lag()?.1)
-    }),
-    ("jobs_removed", "Jobs that retention has removed before they were finished.", |backlog| {
-        Some(backlog.jobs()?.removed)
-    }),
-    ("job_oldest_age_milliseconds", "Age of a shared group's oldest unfinished job.", |backlog| {
-        Some(backlog.jobs()?.age_ms)
-    }),
-    ("job_wait_milliseconds", "Longest time for which a ready job has waited for a worker.", |backlog| {
-        Some(backlog.jobs()?.wait_ms)
-    }),
-    ("queue_full", "1 while unfinished jobs make a stream refuse its producers.", |backlog| {
-        Some(backlog.jobs()?.is_full.into())
-    }),
-    ("jobs_unlabelled", "Jobs whose keys a queue has yet to read.", |backlog| {
-        Some(backlog.jobs()?.unlabelled)
-    }),
+    (
+        "consumer_lag_records",
+        "Offsets that the consumer group has not committed yet, summed over all partitions. Labels: \
+             keyspace, consumer_group, stream",
+        |backlog| Some(backlog.lag()?.0),
+    ),
+    (
+        "consumer_lag_milliseconds",
+        "Age of the oldest uncommitted record, to within ten seconds. Labels: keyspace, consumer_group, \
+             stream",
+        |backlog| Some(backlog.lag()?.1),
+    ),
+    (
+        "jobs_removed",
+        "Total of the jobs that retention has removed before they were finished. Labels: keyspace, \
+             consumer_group, stream",
+        |backlog| Some(backlog.jobs()?.removed),
+    ),
+    (
+        "job_oldest_age_milliseconds",
+        "Age of the oldest unfinished job, including its backoffs and snoozes, to within ten seconds. \
+             Labels: keyspace, consumer_group, stream",
+        |backlog| Some(backlog.jobs()?.age_ms),
+    ),
+    (
+        "job_wait_milliseconds",
+        "Longest time for which a ready job has waited for a worker, to within ten seconds. It ignores \
+             the jobs that a limit or a pause holds back. Labels: keyspace, consumer_group, stream",
+        |backlog| Some(backlog.jobs()?.wait_ms),
+    ),
+    (
+        "queue_full",
+        "1 while the queue is full, and refuses its producers. Labels: keyspace, consumer_group, stream",
+        |backlog| Some(backlog.jobs()?.is_full.into()),
+    ),
+    (
+        "jobs_unlabelled",
+        "Jobs whose keys the queue has yet to read; 0 if it reads no keys. Labels: keyspace, \
+             consumer_group, stream",
+        |backlog| Some(backlog.jobs()?.unlabelled),
+    ),
     (
         "job_labels_full",
-        "1 while a queue has too many jobs with known keys to read further keys.",
+        "1 while a partition has too many jobs with known keys to read further keys. Labels: keyspace, \
+             consumer_group, stream",
         |backlog| Some(backlog.jobs()?.has_most_labels.into()),
     ),
 ];
@@ -155,19 +178,35 @@ const GAUGES: [LagGauge; 8] = [
 type SplitGauge = (&'static str, &'static str, &'static str, fn(&Jobs) -> Vec<(&'static str, u64)>);
 
 const SPLIT_GAUGES: [SplitGauge; 3] = [
-    ("jobs", "Jobs of a shared group, by state.", "state", |queue| {
-        JobState::ALL.map(|state| (state.name(), queue.counts[state])).into()
-    }),
+    (
+        "jobs",
+        "Jobs in each state: `waiting`, `running`, `retrying`, `dying` or `dead`. Labels: keyspace, \
+             consumer_group, stream, state",
+        "state",
+        |queue| JobState::ALL.map(|state| (state.name(), queue.counts[state])).into(),
+    ),
     // Most queues have no keys, and need no series for each reason.
-    ("job_keys", "Keys of a shared group's jobs, by the reason why they wait.", "reason", |queue| {
-        let all = WaitReason::ALL.into_iter().zip(queue.keys);
-        let shown = all.filter(|(reason, count)| *count > 0 || *reason == WaitReason::Worker);
-        shown.map(|(reason, count)| (reason.name(), count)).collect()
-    }),
-    ("queue_blocked", "1 while a setting of the whole queue stops all its jobs.", "reason", |queue| {
-        let all = QUEUE_REASONS.into_iter().zip(queue.is_blocked);
-        all.map(|(reason, is_blocked)| (reason.name(), u64::from(is_blocked))).collect()
-    }),
+    (
+        "job_keys",
+        "Keys of jobs, by the reason why they wait. Except for `worker`, a reason without keys has no \
+             series. Labels: keyspace, consumer_group, stream, reason",
+        "reason",
+        |queue| {
+            let all = WaitReason::ALL.into_iter().zip(queue.keys);
+            let shown = all.filter(|(reason, count)| *count > 0 || *reason == WaitReason::Worker);
+            shown.map(|(reason, count)| (reason.name(), count)).collect()
+        },
+    ),
+    (
+        "queue_blocked",
+        "1 while the `pause`, the `concurrency` or the `rate` of the whole queue stops all its jobs. \
+             Labels: keyspace, consumer_group, stream, reason",
+        "reason",
+        |queue| {
+            let all = QUEUE_REASONS.into_iter().zip(queue.is_blocked);
+            all.map(|(reason, is_blocked)| (reason.name(), u64::from(is_blocked))).collect()
+        },
+    ),
 ];
 
 #[derive(Clone, Debug, Default)]
@@ -177,11 +216,20 @@ struct DelayGauges(Arc<Mutex<Vec<Delays>>>);
 type DelayGauge = (&'static str, &'static str, fn(&DelayedCounts) -> Option<u64>);
 
 const DELAY_GAUGES: [DelayGauge; 3] = [
-    ("delayed_records", "Records of a stream that wait for their time.", |counts| Some(counts.records)),
-    ("delayed_next_due_seconds", "The earliest time of these records, in seconds since 1970.", |counts| {
-        Some(counts.next_ms? / 1_000)
+    (
+        "delayed_records",
+        "Records that wait for their time. Each shard's leader reports its own, for streams that have \
+             any, or a schedule. Labels: keyspace, shard, stream",
+        |counts| Some(counts.records),
+    ),
+    (
+        "delayed_next_due_seconds",
+        "Earliest time of a stream's delayed records, since 1970. Labels: keyspace, shard, stream",
+        |counts| Some(counts.next_ms? / 1_000),
+    ),
+    ("schedules", "Schedules, including paused schedules. Labels: keyspace, shard, stream", |counts| {
+        Some(counts.schedules)
     }),
-    ("schedules", "Schedules of a stream, with the paused ones.", |counts| Some(counts.schedules)),
 ];
 
 impl Collector for DelayGauges {
@@ -198,7 +246,8 @@ impl Collector for DelayGauges {
                 }
             }
         }
-        let help = "Time since a delayed record or a schedule was due, and has not had its turn.";
+        let help = "Longest time for which a due record or schedule has waited, such as for a stopped shard or a \
+             full disk. Labels: keyspace, shard";
         let mut family =
             encoder.encode_descriptor("delayed_overdue_milliseconds", help, None, MetricType::Gauge)?;
         for Delays { keyspace, shard, own } in all.iter().filter(|delays| delays.own.due_ms.is_some()) {

@@ -97,7 +97,9 @@ impl Collector for LatencyTable {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         self.drop_deleted();
         let keyspaces = self.keyspaces().clone();
-        let help = "Time from a request's admission to its result, without requests that wait for an event";
+        let help = "Time from a request's admission to its result or cancellation, without requests that wait for a \
+             lock or records. Pipelined Redis commands can share a request. Only existing keyspaces have \
+             series, from an API's first request on. Labels: api, keyspace";
         let mut family = encoder.encode_descriptor(
             "keyspace_request",
             help,

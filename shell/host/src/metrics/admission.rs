@@ -1,6 +1,8 @@
 //! Metrics of requests that were rejected before they reached the node.
 
-use prometheus_client::{metrics::counter::Counter, registry::Registry};
+use prometheus_client::metrics::counter::Counter;
+
+use super::Registry;
 
 /// Counters of rejected requests.
 #[derive(Debug, Default)]
@@ -16,9 +18,9 @@ pub struct AdmissionMetrics {
 impl AdmissionMetrics {
     pub(crate) fn register(registry: &mut Registry) -> AdmissionMetrics {
         let metrics = AdmissionMetrics::default();
-        let help = "Requests rejected because of the rate limit of their contract or user";
+        let help = "Requests rejected because they exceeded the rate limit of their contract or their user";
         registry.register("requests_too_fast", help, metrics.too_fast.clone());
-        let help = "Requests rejected because memory was low";
+        let help = "Requests rejected because memory was short";
         registry.register("requests_short_of_memory", help, metrics.short_of_memory.clone());
         let help = "Requests rejected because the node was overloaded";
         registry.register("requests_shed", help, metrics.shed.clone());

@@ -7,10 +7,9 @@ use std::{
 };
 
 use node::BackgroundStep;
-use prometheus_client::{
-    metrics::{counter::Counter, family::Family},
-    registry::Registry,
-};
+use prometheus_client::metrics::{counter::Counter, family::Family};
+
+use super::Registry;
 
 /// Time from a step's first failure to its first warning. It outlasts an election, which fails every step under way.
 const WARN_AFTER: Duration = Duration::from_secs(3);
@@ -44,7 +43,7 @@ impl BackgroundFailures {
         }
         registry.register(
             "background_failures",
-            "Failed steps of work that no client waits for",
+            "Failed attempts of work for which no client waits; an election can cause a few. Label: step",
             failures.counts.clone(),
         );
         failures

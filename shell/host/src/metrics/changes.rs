@@ -4,8 +4,9 @@ use node::{NodeStatus, steering::waits::WaitReason};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
-    registry::Registry,
 };
+
+use super::Registry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct WaitLabels {
@@ -22,7 +23,8 @@ impl ChangeMetrics {
         let metrics = ChangeMetrics::default();
         registry.register(
             "node_change_waits",
-            "1 while a change of the nodes waits for a node",
+            "1 while a change of the nodes waits for the node `peer`: `unreachable`, `recovery`, `join`, \
+             `checkpoint`, `copy`, `handover` or `voters`. Labels: peer, reason",
             metrics.0.clone(),
         );
         metrics

@@ -6,11 +6,11 @@ use node::NodeStatus;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
-    registry::{Registry, Unit},
+    registry::Unit,
 };
 use types::{GroupId, Role};
 
-use super::{leaderless::LeaderlessMetrics, redis::RedisMetrics, transactions::TransactionMetrics};
+use super::{Registry, leaderless::LeaderlessMetrics, redis::RedisMetrics, transactions::TransactionMetrics};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct Group {
@@ -87,56 +87,87 @@ impl GroupMetrics {
             transactions: TransactionMetrics::register(registry),
             ..GroupMetrics::default()
         };
-        registry.register("raft_role", "1 for the role that this node has", metrics.role.clone());
+        registry.register(
+            "raft_role",
+            "1 for the node's role: `leader`, `follower` or `candidate`. Labels: group, keyspace, role",
+            metrics.role.clone(),
+        );
         let per_group = [
-            ("raft_has_leader", "Whether this node knows a leader", &metrics.has_leader),
-            ("raft_term", "Term", &metrics.term),
-            ("raft_commit_index", "Highest index known committed", &metrics.commit_index),
-            ("raft_applied_index", "Highest index applied here", &metrics.applied_index),
-            ("raft_last_index", "Last index of the log here", &metrics.last_index),
-            ("keyspace_revision", "Revision", &metrics.revision),
-            ("keyspace_keys", "Live keys", &metrics.keys),
-            ("keyspace_live_bytes", "Bytes of live keys and values", &metrics.bytes),
+            ("raft_has_leader", "1 if the node knows a leader. Labels: group, keyspace", &metrics.has_leader),
+            ("raft_term", "Raft term. Labels: group, keyspace", &metrics.term),
+            (
+                "raft_commit_index",
+                "Highest index known to be committed. Labels: group, keyspace",
+                &metrics.commit_index,
+            ),
+            (
+                "raft_applied_index",
+                "Highest index applied by this node. Labels: group, keyspace",
+                &metrics.applied_index,
+            ),
+            (
+                "raft_last_index",
+                "Last index in this node's log. Labels: group, keyspace",
+                &metrics.last_index,
+            ),
+            ("keyspace_revision", "The shard's current revision. Labels: group, keyspace", &metrics.revision),
+            ("keyspace_keys", "Live keys. Labels: group, keyspace", &metrics.keys),
+            ("keyspace_live_bytes", "Bytes of live keys and values. Labels: group, keyspace", &metrics.bytes),
         ];
         for (name, help, family) in per_group {
             registry.register(name, help, family.clone());
         }
-        let lag = "Entries that a replica still lacks, on the leader";
+        let lag = "Entries that the replica lacks; only the leader has this metric. Labels: group, keyspace, \
+             replica";
         registry.register("raft_replica_lag_entries", lag, metrics.lag_entries.clone());
-        let lag = "Milliseconds for which a replica has lacked the oldest missing entry, on the leader";
+        let lag = "How long the replica has lacked its oldest missing entry; only the leader has this metric. \
+             Labels: group, keyspace, replica";
         registry.register("raft_replica_lag_milliseconds", lag, metrics.lag_ms.clone());
-        let joining = "Whether a replica is still being added to its shard, on the leader";
+        let joining = "1 while the replica is being added to its shard; only the leader has this metric. Labels: group, \
+             keyspace, replica";
         registry.register("raft_replica_joining", joining, metrics.joining.clone());
-        let age = "Upper bound of the age of this node's replica; absent if unknown";
+        let age = "Upper bound on the staleness of this node's replica; absent while no bound is known. Labels: \
+             group, keyspace";
         registry.register("replica_staleness_milliseconds", age, metrics.staleness_ms.clone());
-        let differs =
-            "Whether a replica's state differs from the majority's, or no majority has the same state";
+        let differs = "1 if the replica's state differs from the majority's, or if states differ and none has a \
+             majority. Labels: group, keyspace, replica";
         registry.register("replica_differs", differs, metrics.replica_differs.clone());
-        registry.register("pending_requests", "Client requests waiting", metrics.pending_requests.clone());
-        let space = "Whether disk space permits writes";
+        registry.register(
+            "pending_requests",
+            "Client requests that this node has not answered yet",
+            metrics.pending_requests.clone(),
+        );
+        let space = "1 if disk space permits puts";
         registry.register("disk_has_space", space, metrics.disk_has_space.clone());
         // A node that starts has no status yet, and must not report a full disk.
         metrics.disk_has_space.set(1);
-        let required = "Free disk space below which puts are rejected";
+        let required = "Free space below which puts are refused";
         let gauge = metrics.disk_required_bytes.clone();
         registry.register_with_unit("disk_required", required, Unit::Bytes, gauge);
         let gauge = metrics.state_file_bytes.clone();
-        registry.register_with_unit("state_file", "Length of the state file", Unit::Bytes, gauge);
-        let waste = "Space of replaced and removed data that the node has not returned yet";
+        registry.register_with_unit(
+            "state_file",
+            "Size of the files that hold the node's keys and values",
+            Unit::Bytes,
+            gauge,
+        );
+        let waste = "Space of removed data that waits to be returned";
         registry.register_with_unit("waste", waste, Unit::Bytes, metrics.waste_bytes.clone());
-        let stored = "Size of each kind of state at the last checkpoint";
+        let stored = "Size of `data`, `history`, `streams` and `idempotency` records at the last checkpoint. Label: \
+             content";
         registry.register_with_unit("stored", stored, Unit::Bytes, metrics.stored_bytes.clone());
-        let refused = "Timestamps of peers and sessions that were ignored because they were too far ahead of the wall clock";
-        let lost = "Writes on the list of lost writes that this node knows of";
+        let refused = "Ignored timestamps of peers and sessions that were too far ahead";
+        let lost = "Entries in the list of lost writes, as far as this node knows";
         registry.register("lost_writes", lost, metrics.lost_writes.clone());
         registry.register("hlc_refused_timestamps", refused, metrics.hlc_refused.clone());
-        let suspected = "Whether a peer seems to have failed, as seen by this node";
+        let suspected = "1 if the peer seems to have failed. Label: peer";
         registry.register("peer_suspected", suspected, metrics.peer_suspected.clone());
-        let phi = "Suspicion of a silent peer (phi accrual): 3 means one silence in a thousand";
+        let phi = "How unusual the peer's silence is: 3 means one silence in a thousand. Label: peer";
         registry.register("peer_phi", phi, metrics.peer_phi.clone());
-        let ahead = "Lead of a peer's wall clock over this node's; negative if the peer's clock is behind";
+        let ahead = "Lead of the peer's wall clock over this node's, as last measured; negative if the peer's clock \
+             is behind. Label: peer";
         registry.register("peer_clock_ahead_milliseconds", ahead, metrics.peer_clock_ahead_ms.clone());
-        let slow = "Leadership transfers that this node started because its log is slow";
+        let slow = "Leadership transfers because of this node's slow syncs, since its start";
         registry.register("slow_log_hand_overs", slow, metrics.slow_log_hand_overs.clone());
         metrics
     }

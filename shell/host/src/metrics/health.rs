@@ -1,13 +1,10 @@
 //! Metrics of the health of all shards, as this node judges them.
 
 use node::NodeStatus;
-use prometheus_client::{
-    metrics::{family::Family, gauge::Gauge},
-    registry::Registry,
-};
+use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use types::topology::Service;
 
-use super::label_value;
+use super::{Registry, label_value};
 
 type Gauges<const LABELS: usize> = Family<[(&'static str, String); LABELS], Gauge>;
 
@@ -23,16 +20,25 @@ pub(super) struct HealthMetrics {
 impl HealthMetrics {
     pub(super) fn register(registry: &mut Registry) -> HealthMetrics {
         let metrics = HealthMetrics::default();
-        registry.register("shards", "Shards by the requests that they serve", metrics.shards.clone());
-        registry.register("shards_stopped", "Shards that serve at most stale reads", metrics.stopped.clone());
+        registry.register(
+            "shards",
+            "The cluster's shards by the requests that they serve at this node. Labels: keyspace, serves",
+            metrics.shards.clone(),
+        );
+        registry.register(
+            "shards_stopped",
+            "Shards that serve at most stale reads at this node. The minimum over all nodes ignores a node \
+             that is cut off. Label: keyspace",
+            metrics.stopped.clone(),
+        );
         registry.register(
             "failures_tolerated",
-            "Further nodes that may fail; -1 if writes fail already",
+            "Further nodes that may fail; -1 if writes fail already. Label: keyspace",
             metrics.tolerated.clone(),
         );
         registry.register(
             "vital_zone",
-            "1 if the zone's loss would stop shards",
+            "1 if the zone's loss would stop shards. Label: zone",
             metrics.vital_zones.clone(),
         );
         metrics

@@ -4,18 +4,22 @@ use node::{IdempotencyStatus, NodeStatus};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
-    registry::Registry,
 };
+
+use super::Registry;
 
 /// Name, description and value of a gauge that each keyspace has.
 type KeyspaceGauge = (&'static str, &'static str, fn(&IdempotencyStatus) -> Option<u64>);
 
 const GAUGES: [KeyspaceGauge; 3] = [
-    ("idempotency_keys", "Idempotency keys that a Raft keyspace remembers", |of| of.keys),
-    ("idempotency_ttl_seconds", "The contract's time for idempotency keys", |of| Some(of.ttl_s)),
-    ("idempotency_window_seconds", "Age up to which no idempotency key was forgotten early", |of| {
-        Some(of.window_s)
-    }),
+    ("idempotency_keys", "Idempotency keys that a Raft keyspace remembers. Label: keyspace", |of| of.keys),
+    ("idempotency_ttl_seconds", "The contract's `idempotency_ttl_s`. Label: keyspace", |of| Some(of.ttl_s)),
+    (
+        "idempotency_window_seconds",
+        "Age up to which no idempotency key was forgotten early. It equals the contract's time unless a \
+             limit applies. Label: keyspace",
+        |of| Some(of.window_s),
+    ),
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -4,8 +4,10 @@ use std::sync::atomic::AtomicU64;
 
 use prometheus_client::{
     metrics::{counter::Counter, family::Family},
-    registry::{Registry, Unit},
+    registry::Unit,
 };
+
+use super::Registry;
 
 type Label = [(&'static str, usize); 1];
 
@@ -26,9 +28,10 @@ pub(crate) struct LaneCounters {
 impl LaneMetrics {
     pub(crate) fn register(registry: &mut Registry) -> LaneMetrics {
         let metrics = LaneMetrics::default();
-        let help = "Entries that each lane applied while several lanes had work";
+        let help = "Entries that each lane applied while several lanes had work. Label: lane";
         registry.register("lane_entries", help, metrics.entries.clone());
-        let help = "Time that each lane took for these entries, and for requests and messages";
+        let help = "Time that each lane spent on the entries that it applied while several lanes had work, and on \
+             the requests and messages of its shards. Label: lane";
         registry.register_with_unit("lane_busy", help, Unit::Seconds, metrics.busy.clone());
         metrics
     }

@@ -1,9 +1,12 @@
 //! Metrics of replicas without a leader: those of leaderless and Paxos keyspaces.
 
 use node::NodeStatus;
-use prometheus_client::{metrics::family::Family, metrics::gauge::Gauge, registry::Registry};
+use prometheus_client::{metrics::family::Family, metrics::gauge::Gauge};
 
-use super::groups::{Group, PerGroup, Replica};
+use super::{
+    Registry,
+    groups::{Group, PerGroup, Replica},
+};
 
 /// Metrics of leaderless and Paxos replicas.
 #[derive(Debug, Default)]
@@ -22,34 +25,49 @@ impl LeaderlessMetrics {
     pub fn register(registry: &mut Registry) -> LeaderlessMetrics {
         let metrics = LeaderlessMetrics::default();
         let per_group = [
-            ("leaderless_changes", "Changes that this node's replica has seen", &metrics.changes),
+            (
+                "leaderless_changes",
+                "Changes that this replica has seen. Labels: group, keyspace",
+                &metrics.changes,
+            ),
             (
                 "leaderless_behind_changes",
-                "Changes that another replica has seen and this one has not",
+                "Changes that another replica has seen and this replica lacks. Labels: group, keyspace",
                 &metrics.behind,
             ),
-            ("leaderless_siblings", "Additional siblings of keys", &metrics.siblings),
+            (
+                "leaderless_siblings",
+                "Surplus concurrent values, which a client should resolve. A key with three values counts as two. \
+             Labels: group, keyspace",
+                &metrics.siblings,
+            ),
             (
                 "leaderless_long_values",
-                "Values that merging has made longer than the limit",
+                "Values that merging has made longer than the limit of 1.5 MiB; `quorate status` names the \
+             longest. Labels: group, keyspace",
                 &metrics.long_values,
             ),
             (
                 "leaderless_converging_milliseconds",
-                "Time for which replicas have been converging; absent if they are not",
+                "How long the replicas have been converging since an unreachable replica came back; absent once \
+             they have converged. Labels: group, keyspace",
                 &metrics.converging_ms,
             ),
             (
                 "leaderless_converged_in_milliseconds",
-                "Duration of the last convergence; absent before the first",
+                "Duration of the last convergence; absent before the first. Labels: group, keyspace",
                 &metrics.converged_in_ms,
             ),
-            ("paxos_majority", "Whether a majority seems reachable", &metrics.paxos_majority),
+            (
+                "paxos_majority",
+                "1 if this node reaches a majority, as far as it knows. Labels: group, keyspace",
+                &metrics.paxos_majority,
+            ),
         ];
         for (name, help, family) in per_group {
             registry.register(name, help, family.clone());
         }
-        let lacks = "Changes that another replica lacked in its last report";
+        let lacks = "Changes that the replica lacked in its last message. Labels: group, keyspace, replica";
         registry.register("leaderless_replica_lacks_changes", lacks, metrics.peer_lacks.clone());
         metrics
     }

@@ -7,8 +7,9 @@ use node::{
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{family::Family, gauge::Gauge},
-    registry::Registry,
 };
+
+use super::Registry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct MoveLabels {
@@ -31,10 +32,16 @@ pub(super) struct PlacerMetrics {
 impl PlacerMetrics {
     pub(super) fn register(registry: &mut Registry) -> PlacerMetrics {
         let metrics = PlacerMetrics::default();
-        registry.register("placer_moves", "Moves of shards under way", metrics.moves.clone());
+        registry.register(
+            "placer_moves",
+            "Moves of shards under way in the cluster: `quorum`, `unreachable`, `copy`, `voters`, `handover` \
+             or `erasure`. Label: waits_for",
+            metrics.moves.clone(),
+        );
         registry.register(
             "placer_obstacles",
-            "1 while the placer has this obstacle",
+            "1 while the placer has this obstacle. A node without a leader of `meta` reports none. Label: \
+             cause",
             metrics.obstacles.clone(),
         );
         registry.register("placer_held", "1 while an operator holds the placer", metrics.held.clone());

@@ -15,7 +15,7 @@ pub(super) struct StderrCollector;
 
 impl Collector for StderrCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let help = "Lines of the log that standard error did not accept";
+        let help = "Lines of the log that were dropped because standard error did not accept them";
         let dropped = encoder.encode_descriptor("stderr_lines_dropped", help, None, MetricType::Counter)?;
         ConstCounter::new(crate::stderr::dropped_lines()).encode(dropped)
     }
@@ -40,11 +40,15 @@ impl Collector for ProcessCollector {
         let gauges = [
             ("process_resident_memory_bytes", "Resident memory", Some(process.memory())),
             ("process_virtual_memory_bytes", "Virtual memory", Some(process.virtual_memory())),
-            ("process_start_time_seconds", "Start, in Unix time", Some(process.start_time())),
+            (
+                "process_start_time_seconds",
+                "Unix time at which the process started",
+                Some(process.start_time()),
+            ),
             ("process_open_fds", "Open file descriptors", process.open_files().map(|files| files as u64)),
             (
                 "process_max_fds",
-                "Most open file descriptors",
+                "Limit of open file descriptors",
                 process.open_files_limit().map(|files| files as u64),
             ),
         ];

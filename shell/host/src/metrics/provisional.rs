@@ -5,24 +5,39 @@ use node::{NodeEvent, NodeStatus, degrade::ProvisionalStatus};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
-    registry::Registry,
 };
 
-use super::groups::{Group, PerGroup};
+use super::{
+    Registry,
+    groups::{Group, PerGroup},
+};
 
 /// Name, description and value of a gauge that each shard has.
 type ShardGauge = (&'static str, &'static str, fn(&ProvisionalStatus) -> u64);
 
 const PER_SHARD: [ShardGauge; 5] = [
-    ("provisional_pending", "Provisional writes on this node that have no outcome", |of| of.pending),
-    ("provisional_pending_bytes", "Size of the pending provisional writes", |of| of.pending_bytes),
-    ("provisional_held", "Provisional writes that wait for a client's or an operator's decision", |of| {
-        of.held
+    (
+        "provisional_pending",
+        "This node's provisional writes that have no outcome yet. Labels: group, keyspace",
+        |of| of.pending,
+    ),
+    ("provisional_pending_bytes", "Size of the pending provisional writes. Labels: group, keyspace", |of| {
+        of.pending_bytes
     }),
-    ("provisional_differences", "Unacknowledged differences, held writes included", |of| of.differences),
+    (
+        "provisional_held",
+        "Conflicting writes that are held for a manual decision. Labels: group, keyspace",
+        |of| of.held,
+    ),
+    (
+        "provisional_differences",
+        "Unacknowledged differences, including held writes. Labels: group, keyspace",
+        |of| of.differences,
+    ),
     (
         "provisional_stalled_milliseconds",
-        "Time for which writes have been pending with a known leader, and none was reconciled",
+        "How long none of this node's pending writes has received an outcome although the node knows a \
+             leader. Labels: group, keyspace",
         |of| of.stalled_ms,
     ),
 ];
@@ -49,13 +64,14 @@ impl ProvisionalMetrics {
         for ((name, help, _), family) in PER_SHARD.into_iter().zip(&metrics.per_shard) {
             registry.register(name, help, family.clone());
         }
-        let reconciled = "Decisions about provisional writes that this node has applied";
+        let reconciled = "Outcomes that this node has applied. Every replica counts each outcome, and may count it again \
+             after a restart. Label: outcome";
         registry.register("provisional_reconciled", reconciled, metrics.reconciled.clone());
         // A series that begins at 0 shows its first increase.
         for verdict in Verdict::ALL {
             metrics.count(verdict, 0);
         }
-        let dropped = "Pending provisional writes on this node that were deleted with their keyspace";
+        let dropped = "Pending writes that were discarded because their keyspace was deleted";
         registry.register("provisional_dropped", dropped, metrics.dropped.clone());
         metrics
     }

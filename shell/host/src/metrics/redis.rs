@@ -3,34 +3,59 @@
 use std::sync::atomic::Ordering;
 
 use node::{NodeStatus, RedisStatus};
-use prometheus_client::{
-    metrics::{counter::Counter, family::Family},
-    registry::Registry,
-};
+use prometheus_client::metrics::{counter::Counter, family::Family};
 
-use super::groups::{Group, PerGroup};
+use super::{
+    Registry,
+    groups::{Group, PerGroup},
+};
 
 /// Name, help and value of a metric.
 type Definition = (&'static str, &'static str, fn(&RedisStatus) -> u64);
 
 const GAUGES: [Definition; 4] = [
-    ("redis_deadlines", "Keys with a deadline", |status| status.deadlines),
-    ("redis_paged_collections", "Collections that have pages", |status| status.collections),
-    ("redis_page_bytes", "Bytes of the pages of collections", |status| status.page_bytes),
-    ("redis_waiters", "Blocked clients of all nodes, on the leader", |status| status.waiters),
+    ("redis_deadlines", "Keys with an expiry. Labels: group, keyspace", |status| status.deadlines),
+    ("redis_paged_collections", "Collections that are stored in parts. Labels: group, keyspace", |status| {
+        status.collections
+    }),
+    ("redis_page_bytes", "Size of the parts of large collections. Labels: group, keyspace", |status| {
+        status.page_bytes
+    }),
+    ("redis_waiters", "Blocked clients of all nodes; 0 on a follower. Labels: group, keyspace", |status| {
+        status.waiters
+    }),
 ];
 
 const COUNTERS: [Definition; 6] = [
-    ("redis_programs", "Programs that this node ran as the leader", |status| status.programs),
-    ("redis_long_programs", "Programs for which the writes of their shard waited", |status| {
-        status.long_programs
-    }),
-    ("redis_scripts", "Scripts that this node ran", |status| status.scripts),
-    ("redis_scripts_stopped", "Scripts that were stopped without effect", |status| status.scripts_stopped),
-    ("redis_expired_keys", "Due keys that this node found as the leader", |status| status.expired_keys),
-    ("redis_whole_bytes_written", "Bytes of large collections that were rewritten whole", |status| {
-        status.whole_bytes_written
-    }),
+    (
+        "redis_programs",
+        "Commands, pipelines and transactions that this node ran as the leader, without plain reads and \
+             `SET`s. Labels: group, keyspace",
+        |status| status.programs,
+    ),
+    (
+        "redis_long_programs",
+        "Scripts and commands that ran so long that the writes of their shard waited. Labels: group, \
+             keyspace",
+        |status| status.long_programs,
+    ),
+    ("redis_scripts", "Scripts that this node ran. Labels: group, keyspace", |status| status.scripts),
+    (
+        "redis_scripts_stopped",
+        "Scripts that reached a limit, and had no effect. Labels: group, keyspace",
+        |status| status.scripts_stopped,
+    ),
+    (
+        "redis_expired_keys",
+        "Expired keys that this node found as the leader, before a command touched them. Labels: group, \
+             keyspace",
+        |status| status.expired_keys,
+    ),
+    (
+        "redis_whole_bytes_written",
+        "Bytes of large collections that were rewritten whole. Labels: group, keyspace",
+        |status| status.whole_bytes_written,
+    ),
 ];
 
 #[derive(Debug, Default)]

@@ -3,10 +3,10 @@
 use node::api::scrub::ScrubStatus;
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
-    registry::{Registry, Unit},
+    registry::Unit,
 };
 
-use super::{bytes_counter, counter, gauge};
+use super::{Registry, bytes_counter, counter, gauge};
 
 #[derive(Debug)]
 pub(super) struct ScrubMetrics {
@@ -27,10 +27,14 @@ impl ScrubMetrics {
             pass_age_seconds: gauge(
                 registry,
                 "scrub_pass_age",
-                "Time since the running pass began, or 0",
+                "Time since the running pass began; 0 between passes",
                 Unit::Seconds,
             ),
-            files_found: counter(registry, "damaged_files_found", "Files in which damage was found"),
+            files_found: counter(
+                registry,
+                "damaged_files_found",
+                "Files in which the scrub or a stream's reader found damage",
+            ),
             damaged_files,
         }
     }

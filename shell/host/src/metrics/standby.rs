@@ -3,10 +3,9 @@
 use std::sync::atomic::AtomicU64;
 
 use node::NodeStatus;
-use prometheus_client::{
-    metrics::gauge::Gauge,
-    registry::{Registry, Unit},
-};
+use prometheus_client::{metrics::gauge::Gauge, registry::Unit};
+
+use super::Registry;
 
 /// The standby side as this node knows it. All values are 0 in a cluster without standby nodes.
 #[derive(Debug, Default)]
@@ -24,13 +23,16 @@ impl StandbyMetrics {
         registry.register("standby_member", "1 if this node is a standby node", metrics.member.clone());
         registry.register_with_unit(
             "standby_lag",
-            "Age of the time before which the standby side has every write; -1 without a complete copy",
+            "Age of the time before which the standby side has every write; -1 until it has a complete copy, \
+             and 0 without standby nodes. A node that is cut off reports too much, so take the least positive \
+             value",
             Unit::Seconds,
             metrics.lag_seconds.clone(),
         );
         registry.register(
             "standby_partial_keyspaces",
-            "Keyspaces in which a promotion could keep a part of a transaction",
+            "Keyspaces in which a promotion could keep a part of a transaction. Each standby node judges its \
+             own copy, so take the largest value",
             metrics.partial.clone(),
         );
         metrics

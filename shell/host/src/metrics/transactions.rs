@@ -4,26 +4,34 @@
 use std::collections::BTreeMap;
 
 use node::{NodeStatus, OpenTransactions};
-use prometheus_client::{
-    metrics::{family::Family, gauge::Gauge},
-    registry::Registry,
-};
+use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use types::GroupId;
+
+use super::Registry;
 
 /// Name and help of a metric, and the function that adds a shard to its value.
 type Definition = (&'static str, &'static str, fn(i64, &OpenTransactions) -> i64);
 
 const GAUGES: [Definition; 4] = [
-    ("transaction_parts", "Parts of transactions across shards that hold keys", |sum, open| {
-        sum + i64::from(open.parts)
+    (
+        "transaction_parts",
+        "Parts of transactions across shards that hold keys. Label: keyspace",
+        |sum, open| sum + i64::from(open.parts),
+    ),
+    (
+        "transaction_decisions",
+        "Decisions of transactions across shards that are stored until all shards have applied them. \
+             Label: keyspace",
+        |sum, open| sum + i64::from(open.decisions),
+    ),
+    ("transaction_waiters", "Requests that wait for held keys. Label: keyspace", |sum, open| {
+        sum + i64::from(open.queued)
     }),
-    ("transaction_decisions", "Decisions that are stored until all shards have applied them", |sum, open| {
-        sum + i64::from(open.decisions)
-    }),
-    ("transaction_waiters", "Requests that wait for held keys", |sum, open| sum + i64::from(open.queued)),
-    ("transaction_oldest_milliseconds", "Age of the oldest part or decision", |most, open| {
-        most.max(open.oldest_ms as i64)
-    }),
+    (
+        "transaction_oldest_milliseconds",
+        "Age of the oldest part or decision. It restarts with each leader. Label: keyspace",
+        |most, open| most.max(open.oldest_ms as i64),
+    ),
 ];
 
 type PerKeyspace = Family<[(&'static str, String); 1], Gauge>;

@@ -23,6 +23,7 @@ mod http;
 mod joining;
 mod kafka;
 mod lifecycle;
+mod metrics;
 mod nodes;
 mod overload;
 mod peer;
