@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -29,8 +30,9 @@ HERE = Path(__file__).resolve().parent
 PATIENCE_S = 120
 CALLERS_MAX = 100
 """Each application runs this number of functions at once."""
-SETTLING_S = 20
-"""A new cluster of Restate moves its leaders after it reports its health, which would interrupt measured runs."""
+STEADY_S = 5
+"""Time for which Restate's leaders must stay in place. A new cluster moves them once more, a second or two after the
+first election."""
 DBOS = "dbos==3.9.0"
 
 
@@ -133,10 +135,32 @@ def dbos(mode: str, folder: str) -> Iterator[Started]:
         yield Started(FamilyMeter([postgres.pid]), [*command, url, str(CALLERS_MAX), mode])
 
 
-def is_healthy(url: str) -> bool:
-    with contextlib.suppress(OSError), urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, None, 5):
-        return True
-    return False
+def page(url: str) -> str | None:
+    """Returns `None` after any failure."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with contextlib.suppress(OSError), opener.open(url, None, 5) as response:
+        return str(response.read().decode())
+    return None
+
+
+def wait_for_leaders(peers: list[str], copies: int) -> None:
+    """Restate reports its health before its partitions have their leaders, whose moves would interrupt runs."""
+    last, since = list[int](), time.monotonic()
+
+    def gauge(text: str, name: str) -> int:
+        found = re.search(rf"^restate_num_active_{name}\b\S* (\d+)", text, re.MULTILINE)
+        return int(found[1]) if found else 0
+
+    def are_steady() -> bool:
+        nonlocal last, since
+        texts = [page(f"http://{peer}/metrics") or "" for peer in peers]
+        leaders = [gauge(text, "partition_leaders") for text in texts]
+        replicas = sum(gauge(text, "partitions") for text in texts)
+        if leaders != last or (sum(leaders), replicas) != (len(peers), copies * len(peers)):
+            last, since = leaders, time.monotonic()
+        return time.monotonic() - since >= (STEADY_S if len(peers) > 1 else 0) and sum(leaders) == len(peers)
+
+    wait_until("each partition of Restate has a steady leader", are_steady, PATIENCE_S, 0.2)
 
 
 @contextlib.contextmanager
@@ -144,6 +168,7 @@ def restate(nodes: int, folder: str) -> Iterator[Started]:
     command = javascript("with_restate.js", folder)
     (binary,) = Path(folder, "application/node_modules/@restatedev").glob("restate-server-*/bin/restate-server")
     peers, admins, ingresses = ([f"127.0.0.1:{reserve_port()}" for _ in range(nodes)] for _ in range(3))
+    copies = nodes // 2 + 1
     with contextlib.ExitStack() as stack:
         pids = []
         for node in range(nodes):
@@ -159,7 +184,7 @@ def restate(nodes: int, folder: str) -> Iterator[Started]:
                 "ingress.bind-address": ingresses[node],
                 "metadata-client.addresses": [f"http://{peer}" for peer in peers],
                 "auto-provision": node == 0,
-                "default-replication": nodes // 2 + 1,
+                "default-replication": copies,
                 # The default of 24 is meant for many processors, and gives each sync fewer records.
                 "default-num-partitions": nodes,
             }
@@ -168,8 +193,8 @@ def restate(nodes: int, folder: str) -> Iterator[Started]:
             quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
             pids.append(stack.enter_context(running([str(binary), "--config-file", str(file)], **quiet)).pid)
         urls = [f"http://{admins[0]}/health", *(f"http://{ingress}/restate/health" for ingress in ingresses)]
-        wait_until("Restate is ready", lambda: all(map(is_healthy, urls)), PATIENCE_S, 0.2)
-        time.sleep(SETTLING_S if nodes > 1 else 0)
+        wait_until("Restate is ready", lambda: None not in map(page, urls), PATIENCE_S, 0.2)
+        wait_for_leaders(peers, copies)
         yield Started(Meter(pids), [*command, admins[0], ingresses[0]])
 
 
