@@ -127,6 +127,7 @@ step runs_bench works 15 "the loads of durable functions have right results in Q
 step_runs_bench() {
     "$venv/python3" benches/runs/runs.py "$quorate" --loads writes children --rounds 1 --runs 40 --children 20 \
         --callers 4 --systems quorate-{python,typescript,go} dbos dbos-queue restate
+    "$venv/python3" benches/runs/sleeping.py "$quorate" --runs 2000 --idle-s 1
 }
 
 step faults works 30 "partitions, lost writes, kills, clock jumps, lag, watches" \

@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyspace::{Txn, TxnOp, TxnResult};
-use stream::{TxnPart, limits::APPEND_RECORDS_MAX};
+use keyspace::{Outcome, Txn, TxnOp, TxnResult};
+use stream::{Refusal, TxnPart, limits::APPEND_RECORDS_MAX};
 use types::{Applied, ErrorCode, Problem, Sharding, unexpected};
 
 use crate::draft::{Changes, Draft, Planned, Stop};
 use crate::joint::Footprint;
 use crate::keys::{Part, RunKeys};
-use crate::queue::{QUEUE_PREFIX, declare};
+use crate::queue::{QUEUE_PREFIX, declare, puts_timer};
 use crate::snapshot::{Missing, Snapshot};
-use crate::store::{Store, join, transact};
+use crate::store::{Store, branch_of, join, transact};
 
 /// Size up to which operations share a transaction, in bytes: half of its limit.
 const SHARED_BYTES_MAX: usize = types::limits::TXN_BYTES_MAX / 2;
@@ -82,7 +82,14 @@ pub(crate) async fn apply_each<S: Store, T, R>(
     }
     let mut shards = Vec::new();
     for pending in by_shard.into_values() {
-        let shard = Shard { items, planner, pending, alone: BTreeSet::new(), settled: Vec::new() };
+        let shard = Shard {
+            items,
+            planner,
+            pending,
+            alone: BTreeSet::new(),
+            omits_timers: false,
+            settled: Vec::new(),
+        };
         shards.push(shard.settle(store, guess));
     }
     let mut settled: Vec<(usize, Settled<R>)> = join(shards).await.into_iter().flatten().collect();
@@ -98,6 +105,9 @@ struct Shard<'a, T, R> {
     pending: Vec<usize>,
     /// The operations that share no transaction.
     alone: BTreeSet<usize>,
+    /// Whether the keyspace has no room for timers. The search for lost wakeups then ends the waits, once they are overdue.
+    /// A refusal would occupy all handlers, also those that could end other waits.
+    omits_timers: bool,
     settled: Vec<(usize, Settled<R>)>,
 }
 
@@ -129,6 +139,8 @@ enum Written {
     Outdated,
     /// A compare of a user's transaction did not hold.
     Rejected,
+    /// The transaction has timers, and has met a limit of streams.
+    OutOfTimers,
 }
 
 impl<T, R> Shard<'_, T, R> {
@@ -164,7 +176,8 @@ impl<T, R> Shard<'_, T, R> {
             drop(snapshot);
             self.pending = later;
             let (mut writes, mut outcomes) = (Vec::new(), Vec::new());
-            for batch in batches {
+            for mut batch in batches {
+                batch.changes.steps.retain(|step| !(self.omits_timers && puts_timer(step)));
                 writes.push(write(store, batch.changes, round < DECLARING_ROUNDS));
                 outcomes.push(batch.outcomes);
             }
@@ -259,6 +272,10 @@ impl<T, R> Shard<'_, T, R> {
                 Ok(Written::Applied) => self.settled.push((number, outcome.map(Some))),
                 Ok(Written::Rejected) => self.settled.push((number, Ok(None))),
                 Ok(Written::Outdated) => self.pending.push(number),
+                Ok(Written::OutOfTimers) => {
+                    self.omits_timers = true;
+                    self.pending.push(number);
+                }
                 Err(problem) => self.settled.push((number, Err(problem.clone()))),
             }
         }
@@ -278,12 +295,13 @@ async fn write<S: Store>(store: &S, mut changes: Changes, may_declare: bool) -> 
     }
     let mut user = changes.user.take();
     if let Some((txn, streams)) = user.take_if(|_| has_bug!(WritesOutsideStep))
-        && !transact(store, txn, streams).await?.0
+        && !branch_of(transact(store, txn, streams).await?)?.0
     {
         return Ok(Written::Rejected);
     }
     let ends = std::mem::take(&mut changes.ends);
     let (mut txn, steps) = changes.into_txn();
+    let has_timers = steps.iter().any(puts_timer);
     let mut streams = TxnPart::from(steps);
     if let Some((own, own_streams)) = user {
         // The result of this nested transaction says whose compare has failed.
@@ -297,7 +315,11 @@ async fn write<S: Store>(store: &S, mut changes: Changes, may_declare: bool) -> 
     for step in &streams.then {
         functions.extend(step.stream().strip_prefix(QUEUE_PREFIX).map(str::to_owned));
     }
-    match transact(store, txn, streams).await {
+    let outcome = transact(store, txn, streams).await;
+    if has_timers && matches!(outcome, Ok(Outcome::Stream { result: Err(Refusal::Limit { .. }), .. })) {
+        return Ok(Written::OutOfTimers);
+    }
+    match outcome.and_then(branch_of) {
         Ok((true, _)) => {
             for (function, state) in ends {
                 store.note_end(&function, state);

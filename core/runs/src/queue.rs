@@ -124,6 +124,11 @@ pub(crate) fn set_timer(draft: &mut Draft<'_>, run: &mut Run) {
     change_timer(draft, run, change, true);
 }
 
+/// Whether a step puts a timer.
+pub(crate) fn puts_timer(step: &TxnStep) -> bool {
+    matches!(step, TxnStep::Delayed { change: DelayedChange::Put { .. }, .. })
+}
+
 /// Removes the timer of a run's wait, which would otherwise count towards the limit of named records until its time.
 pub(crate) fn stop_timer(draft: &mut Draft<'_>, run: &mut Run) {
     if run.header.wait.as_ref().is_some_and(|wait| wait.has_timer) {

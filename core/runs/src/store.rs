@@ -66,15 +66,15 @@ pub(crate) async fn join<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     all.iter_mut().filter_map(|future| future.as_mut().take_output()).collect()
 }
 
-/// Whether the compares of a transaction held, and the results of its branch.
-pub(crate) async fn transact<S: Store>(
-    store: &S,
-    txn: Txn,
-    streams: TxnPart,
-) -> Result<(bool, Vec<TxnResult>), Problem> {
+pub(crate) async fn transact<S: Store>(store: &S, txn: Txn, streams: TxnPart) -> Result<Outcome, Problem> {
     let command =
         if streams == TxnPart::default() { Command::Txn(txn) } else { Command::StreamTxn { txn, streams } };
-    match store.write(command).await? {
+    store.write(command).await
+}
+
+/// Whether the compares of a transaction held, and the results of its branch.
+pub(crate) fn branch_of(outcome: Outcome) -> Result<(bool, Vec<TxnResult>), Problem> {
+    match outcome {
         Outcome::Txn(txn) | Outcome::StreamTxn { txn, .. } | Outcome::Across { txn, .. } => match txn {
             TxnOutcome::Done { succeeded, results, .. } => Ok((succeeded, results)),
             TxnOutcome::Refused { refusal, .. } => Err(refusal.problem()),

@@ -122,3 +122,16 @@ fn a_cancellation_reaches_a_run_in_each_state() {
     let (job, _) = world.begin("order");
     assert_eq!(world.leave(&job, ending(with(step(StepKind::Undo, "undo:a")))).ended, Some(State::Cancelled));
 }
+
+#[test]
+fn a_sleep_beyond_the_limit_of_timers_ends_once_it_is_overdue() {
+    let (world, job) = begun();
+    world.is_out_of_timers.set(true);
+    world.leave(&job, delayed(StepKind::Sleep, "nap", HOUR_MS));
+    assert!(!world.has_timer());
+    world.pass(HOUR_MS - 1);
+    assert_eq!(world.wake_lost(), 0);
+    world.pass(runs::limits::OVERDUE_MS + 2);
+    assert_eq!(world.wake_lost(), 1);
+    assert_eq!(recorded(&world.begin("order").1, "nap").state, StepState::Completed);
+}

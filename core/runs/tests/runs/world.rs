@@ -12,8 +12,8 @@ use runs::{
 };
 use storage::{MemFiles, Store, StoreOptions};
 use stream::{
-    Answer, Change, ChangeResult, DelayedQuery, DispatchPage, Fetch, FetchResults, JobAction, JobHolder,
-    JobToken, Partition, Refusal, RuleSet,
+    Answer, Change, ChangeResult, DelayedChange, DelayedQuery, DispatchPage, Fetch, FetchResults, JobAction,
+    JobHolder, JobToken, Partition, Refusal, RuleSet, TxnStep,
     consume::{Streams, jobs},
 };
 use types::{ErrorCode, GroupId, LogPosition, Now, Problem, Sharding};
@@ -35,6 +35,8 @@ pub struct World {
     /// The functions and the final states of the runs that have ended.
     pub ends: RefCell<Vec<(String, State)>>,
     pub quota_bytes: Cell<Option<u64>>,
+    /// Whether the keyspace has reached its limit of named delayed records.
+    pub is_out_of_timers: Cell<bool>,
     /// The most keys of a count's page.
     pub count_keys_max: Cell<u32>,
     sweep_cursor: RefCell<runs::SweepCursor>,
@@ -77,6 +79,14 @@ impl runs::Store for World {
 
     async fn write(&self, command: Command) -> Result<Outcome, Problem> {
         command.validate()?;
+        let is_timer =
+            |step: &TxnStep| matches!(step, TxnStep::Delayed { change: DelayedChange::Put { .. }, .. });
+        if self.is_out_of_timers.get()
+            && matches!(&command, Command::StreamTxn { streams, .. } if streams.steps().any(is_timer))
+        {
+            let refusal = Refusal::Limit { what: "named records".to_owned(), limit: 0 };
+            return Ok(Outcome::Stream { revision: 0, result: Err(refusal) });
+        }
         if let Some(interfere) = self.interference.take() {
             interfere(self);
         }
@@ -121,6 +131,7 @@ impl World {
             lag_ms: Cell::new(0),
             ends: RefCell::default(),
             quota_bytes: Cell::new(None),
+            is_out_of_timers: Cell::new(false),
             count_keys_max: Cell::new(keyspace::COUNT_UNLIMITED),
             sweep_cursor: RefCell::default(),
             interference: RefCell::new(None),
