@@ -1,11 +1,11 @@
 // The frame around all pages: navigation, theme, login and the banner of a lost node.
-import { connection, forever, get, hasCredential, isAbort, isLab, logOut, poll, whoami } from './lib/api.js';
+import { connection, forever, get, hasCredential, isAbort, isLab, logOut, Problem, poll, whoami } from './lib/api.js';
 import { loginDialog } from './lib/dialog.js';
 import { h, icon, render } from './lib/dom.js';
 import { labEndpoints, problemView } from './lib/explain.js';
 import { capital, duration } from './lib/format.js';
 import { href, route, startRouter } from './lib/router.js';
-import { button, empty, manualLink, notice, select } from './lib/ui.js';
+import { button, empty, manualLink, notice, select, snapshotNote } from './lib/ui.js';
 
 /** Pages with their icons. The first page is the start page. @type {Record<string, string>} */
 const PAGES = {
@@ -33,7 +33,8 @@ const root = document.documentElement;
 let user = null;
 /** @type {{node: number, endpoint: string, process: string}[]} */
 let labNodes = [];
-let hasFailed = false;
+/** Mends a page that could not open. @type {(() => void) | null} */
+let recover = null;
 
 function switchTheme() {
   const system = matchMedia('(prefers-color-scheme: dark)').matches ? 'dark' : 'light';
@@ -94,7 +95,7 @@ async function show(name, page) {
   document.title = `${pageTitle(id)} · Quorate`;
   page.root.className = 'page';
   main.replaceChildren(page.root);
-  hasFailed = false;
+  recover = null;
   drawTop();
   if (!Object.hasOwn(PAGES, id)) {
     page.root.append(empty('This page does not exist', null, h('a', { href: '#/' }, 'Go to the start page')));
@@ -106,8 +107,9 @@ async function show(name, page) {
     if (!page.signal.aborted) await module.default(page);
   } catch (error) {
     if (isAbort(error) || page.signal.aborted) return;
-    hasFailed = true;
-    page.root.append(problemView(error));
+    // The browser remembers that a module has failed to load, until the document is loaded anew.
+    recover = error instanceof Problem ? reopen : () => location.reload();
+    page.root.append(problemView(error), snapshotNote(recover));
   }
 }
 
@@ -116,7 +118,7 @@ const reopen = startRouter(show);
 addEventListener('hashchange', drawTop);
 connection.onchange = () => {
   drawBanner();
-  if (!connection.lost && hasFailed) reopen();
+  if (!connection.lost) recover?.();
 };
 setInterval(() => connection.lost && drawBanner(), 1000);
 // A page that does not poll must also notice that its node is lost, or is back.
@@ -124,7 +126,8 @@ poll(forever, 2000, () => {
   if (isLab && (route().name || START) !== 'lab') return followLab();
   return Date.now() - connection.heardAt > 3000 && get(isLab ? '/lab/state' : '/healthz', {}, forever);
 });
-if (hasCredential()) {
+// With TLS, a client certificate may log the user in.
+if (hasCredential() || location.protocol === 'https:') {
   whoami().then(
     (identity) => {
       user = identity.user;

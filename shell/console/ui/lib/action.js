@@ -1,8 +1,9 @@
 // Dialogs that change something, and show the equivalent command while the user types.
-import { whoami } from './api.js';
+import { request, whoami } from './api.js';
 import { confirmName, dialog } from './dialog.js';
 import { h, slot } from './dom.js';
 import { command } from './explain.js';
+import { nodeList } from './format.js';
 import { toast } from './ui.js';
 
 /** @typedef {import('./dom.js').Child} Child */
@@ -45,6 +46,15 @@ export async function act({ title, action, name, body, command: line, run, after
   if (result === undefined) return;
   report(result);
   await after?.();
+}
+
+/**
+ * Changes users, roles or protections. Returns `done`, with the nodes that do not know of the change yet.
+ * @param {string} done @param {string} method @param {string} url @param {unknown} [json]
+ */
+export async function changeAccess(done, method, url, json) {
+  const { unconfirmed } = (await request(method, url, { json })).data;
+  return unconfirmed.length ? `${done} Not yet confirmed by ${nodeList(unconfirmed)}.` : done;
 }
 
 /** Tells a user without the role root that a list omits what the user may not see. @param {string} text */

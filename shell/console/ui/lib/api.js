@@ -1,6 +1,6 @@
 // Client of the public HTTP API.
 import { pageSignal } from './router.js';
-import { hex, toBase64, toBytes } from './value.js';
+import { fromBase64, hex, toBase64, toBytes } from './value.js';
 
 /** @typedef {Record<string, string | number | boolean | Uint8Array | null | undefined>} Query */
 /**
@@ -78,13 +78,17 @@ function parse(text) {
   return JSON.parse(text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, (t) => (isLarge(t) ? `"${t}"` : t)));
 }
 
+let restoredAt = 0;
 /** @param {boolean} lost */
 function setLost(lost) {
   if (!lost) connection.heardAt = Date.now();
   if (connection.lost === lost) return;
   connection.lost = lost;
   connection.onchange();
-  if (!lost) reread();
+  // One failing request beside a working one would otherwise cause reads without a pause.
+  if (lost || Date.now() - restoredAt < RETRY_MS) return;
+  restoredAt = Date.now();
+  reread();
 }
 
 /** @param {unknown} error @param {string} method */
@@ -97,6 +101,24 @@ function failure(error, method) {
     applied: method === 'GET' ? 'not_applied' : 'unknown',
     next_step: 'check that the node runs, or open the console of another node',
   });
+}
+
+/**
+ * A `fetch` for a path with the name `.` or `..`, which the browser would resolve. A batch carries the path as it is.
+ * @param {string} base @param {string} path
+ * @param {{method: string, headers: Headers, body?: string | Uint8Array, signal: AbortSignal}} init
+ */
+async function fetchInBatch(base, path, { method, headers, body, signal }) {
+  const own = Object.fromEntries([...headers].filter(([name]) => name !== 'authorization'));
+  const requests = [{ method, path, headers: own, base64: toBase64(toBytes(body ?? '')) }];
+  const shared = [...headers].filter(([name]) => ['authorization', 'quorate-timeout-ms'].includes(name));
+  const init = { method: 'POST', headers: shared, body: JSON.stringify({ requests }), signal };
+  const response = await fetch(`${base}/v1/batch`, init);
+  if (!response.ok) return response;
+  const [{ json, text, base64, receipt, ...head }] = parse(await response.text()).answers;
+  const content = json ? JSON.stringify({ receipt, ...json }) : base64 ? fromBase64(base64) : text || null;
+  if (receipt && !json) head.headers['quorate-receipt'] = JSON.stringify(receipt);
+  return new Response(/** @type {BodyInit | null} */ (content), head);
 }
 
 /** @param {string} method @param {string} target @param {Options} options @param {AbortSignal} signal */
@@ -112,13 +134,11 @@ async function send(method, target, { query = {}, json, body, headers = {} }, si
   }
   const search = Object.entries(query).flatMap(([name, value]) => (value == null ? [] : `${name}=${encode(value)}`));
   const base = isLab && !target.startsWith('/lab/') ? `/nodes/${connection.node}` : '';
-  const response = await fetch(base + target + (search.length ? `?${search.join('&')}` : ''), {
-    method,
-    headers: sent,
-    body: json === undefined ? /** @type {BodyInit | undefined} */ (body) : JSON.stringify(json),
-    cache: 'no-store',
-    signal,
-  });
+  const whole = target + (search.length ? `?${search.join('&')}` : '');
+  const init = { method, headers: sent, body: json === undefined ? body : JSON.stringify(json), signal };
+  const response = /\/(\.|%2e){1,2}(\/|$)/i.test(target)
+    ? await fetchInBatch(base, whole, init)
+    : await fetch(base + whole, /** @type {RequestInit} */ ({ ...init, cache: 'no-store' }));
   const isProblem = !response.ok && response.headers.get('Content-Type')?.includes('json');
   // A proxy answers in this way for a node that is down.
   if (response.status > 501 && !isProblem) throw new Error(response.statusText);
@@ -274,6 +294,7 @@ export const hasCredential = () => sessionStorage.getItem(CREDENTIAL) !== null;
  * @param {string} user @param {string} secret
  */
 export async function logIn(user, secret) {
+  if (user.includes(':')) throw new Error('A user whose name has a colon can log in only with a token.');
   const credential = user ? `Basic ${toBase64(toBytes(`${user}:${secret}`))}` : `Bearer ${secret.trim()}`;
   // This request needs a valid credential, but neither a permission nor a majority.
   await request('GET', '/v1/keyspaces', { query: { read: 'eventual' }, headers: { Authorization: credential } });

@@ -1,7 +1,7 @@
 // The response of `GET /v1/cluster`, as several pages use it.
 import { get } from './api.js';
 import { withCode } from './explain.js';
-import { bytes, plural, sentence } from './format.js';
+import { bytes, list, plural, sentence } from './format.js';
 import { badge, notice } from './ui.js';
 
 /** The health at a node that joins. */
@@ -9,6 +9,18 @@ const UNKNOWN = { state: 'unknown', says: 'This node does not know the shards ye
 
 /** The tone of each state of health. The server alone judges it. @type {Record<string, import('./ui.js').Tone>} */
 export const HEALTH_TONES = { ok: 'ok', at_risk: 'warn', impaired: 'bad', outage: 'bad', unknown: 'warn' };
+
+/** The API lists the shard of the cluster's metadata under this name, beside the keyspaces. */
+const META = 'meta';
+/** More keyspaces than this are counted instead of named. */
+const NAMES_MAX = 3;
+
+/** Names or counts keyspaces for a sentence. @param {string[]} names */
+export function keyspaceList(names) {
+  const real = names.filter((name) => name !== META);
+  const parts = real.length > NAMES_MAX ? [plural(real.length, 'keyspace')] : real;
+  return list(real.length < names.length ? [...parts, "the cluster's metadata"] : parts);
+}
 
 /** The problems that make requests fail or weaken them. @param {{problems: any[]}} cluster */
 export const disruptions = ({ problems }) => problems.filter(({ serves }) => serves !== 'everything');

@@ -170,9 +170,11 @@ export function pager(onchange) {
   const view = (next, text = `Page ${cursors.length + 1}`) => {
     if (next == null && !cursors.length) return null;
     const depth = cursors.length;
-    const turn = (/** @type {unknown[]} */ added) => () => {
+    const turn = (/** @type {unknown[]} */ added) => async (/** @type {any} */ event) => {
+      const list = event.currentTarget.closest('.pager').parentElement;
       cursors.splice(added.length ? depth : depth - 1, Infinity, ...added);
-      return onchange();
+      await onchange();
+      reveal(list);
     };
     return h(
       'div.pager',

@@ -4,7 +4,7 @@ import { get, whoami } from '../lib/api.js';
 import { h } from '../lib/dom.js';
 import { sentence } from '../lib/format.js';
 import { go } from '../lib/router.js';
-import { card, empty, header, live, notice, pager, table, tabs } from '../lib/ui.js';
+import { card, empty, header, live, notice, pager, reveal, table, tabs } from '../lib/ui.js';
 import { showAudit } from './access/audit.js';
 import { roles } from './access/roles.js';
 import { tokens, users } from './access/users.js';
@@ -18,6 +18,7 @@ import { tokens, users } from './access/users.js';
  */
 
 const ROWS = 25;
+const REFRESH_MS = 5000;
 const TABS = { users: 'Users', roles: 'Roles', tokens: 'Tokens', audit: 'Audit log' };
 /** @type {Record<string, (context: Context) => Listing>} */
 const LISTINGS = { users, roles, tokens };
@@ -51,26 +52,28 @@ export default async function show(page) {
     },
   });
   content.append(h('div.toolbar', filter, h('span.grow'), add), list);
-  const refresh = live(page.signal, list, 15_000, async () => {
+  const refresh = live(page.signal, list, REFRESH_MS, async () => {
     /** @type {any[]} */
     const all = (await get(`/v1/${tab}`))[tab];
-    const matching = all.filter((row) => `${row.name ?? row.user} ${row.label ?? ''}`.includes(filter.value));
+    const matching = all.filter((row) => [id(row), row.user, row.label].some((text) => text?.includes(filter.value)));
     const { rows, bar } = pages.slice(matching, ROWS);
     const selected = all.find((row) => id(row) === page.params.get(noun));
     /** @param {any} row */
-    const onselect = (row) => {
+    const onselect = async (row) => {
       page.set({ [noun]: row === selected ? null : id(row) });
-      refresh();
+      await refresh();
+      if (row !== selected) reveal(list);
     };
     return [
       selected && h('div', { key: id(selected) }, detail?.(selected)),
+      !selected && page.params.has(noun) && notice('info', `The selected ${noun} is not in the list.`),
       card(null, [
         table(columns, rows, {
           label: tab,
           key: id,
           selected: selected && id(selected),
           onselect: detail && onselect,
-          empty: empty(`No ${tab} to show`),
+          empty: empty(filter.value ? `No ${noun} matches the filter` : `No ${tab} to show`),
         }),
         bar,
       ]),
@@ -79,7 +82,7 @@ export default async function show(page) {
   });
   if (!me.root) return;
   content.prepend(status);
-  live(page.signal, status, 0, async () => {
+  live(page.signal, status, REFRESH_MS, async () => {
     const { enforced, warnings } = await get('/v1/access');
     return [
       !enforced &&

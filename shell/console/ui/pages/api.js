@@ -3,7 +3,7 @@ import { get } from '../lib/api.js';
 import { h, render } from '../lib/dom.js';
 import { withCode } from '../lib/explain.js';
 import { href } from '../lib/router.js';
-import { badge, card, empty, header, manualLink, table } from '../lib/ui.js';
+import { badge, card, empty, header, manualLink, reveal, table } from '../lib/ui.js';
 
 /** @typedef {import('../lib/dom.js').Child} Child */
 
@@ -133,7 +133,7 @@ export default async function api(page) {
   page.root.append(header('API', about), h('div.split.api', card(null, [search, list]), detail));
   page.onParams(() => {
     draw();
-    detail.firstElementChild?.scrollIntoView({ block: 'nearest' });
+    reveal(detail);
   });
   draw();
 }

@@ -1,11 +1,11 @@
 // Writes that need a person: held writes, differences, superseded writes and lost writes.
-import { act, cli, scopeNote } from '../lib/action.js';
-import { get, Problem, path, request } from '../lib/api.js';
+import { act, cli, noEffect, scopeNote } from '../lib/action.js';
+import { get, isUnreachable, Problem, path, request } from '../lib/api.js';
 import { bodyOf, getAll, problemOf } from '../lib/batch.js';
 import { h, render } from '../lib/dom.js';
 import { problemView } from '../lib/explain.js';
 import { ago, bytes, count, nodeList, plural, sentence, time } from '../lib/format.js';
-import { badge, button, card, empty, header, live, notice, pager } from '../lib/ui.js';
+import { badge, button, card, empty, header, live, notice, pager, reveal } from '../lib/ui.js';
 import { fromBase64, printable, toBytes, valueView } from '../lib/value.js';
 
 /** @typedef {import('../lib/dom.js').Child} Child */
@@ -13,6 +13,8 @@ import { fromBase64, printable, toBytes, valueView } from '../lib/value.js';
 /** @typedef {{pages: ReturnType<typeof pager>, inner: ReturnType<typeof pager>, after: () => void}} View */
 
 const [ITEMS, KEYSPACES, IDS_MAX] = [10, 20, 128];
+/** A count of superseded writes costs a long page, so the lists that are not selected are counted less often. */
+const RECOUNT_MS = 30_000;
 /** @type {Record<string, string>} */
 const EXPLANATIONS = {
   held: 'The write waits for your decision.',
@@ -30,6 +32,9 @@ const EXPLANATIONS = {
 /** The keyspaces' contracts, by name. @type {Map<string, any>} */
 let contracts = new Map();
 
+/** @param {{data: {acknowledged: number}}} response @param {string} noun */
+const acknowledged = ({ data: { acknowledged: n } }, noun) =>
+  n ? `Acknowledged ${plural(n, noun)}.` : noEffect('the acknowledgement had happened before');
 /** @param {string} text */
 const muted = (text) => h('p.muted', text);
 /** @param {string} keyspace */
@@ -152,7 +157,7 @@ function differenceItem(keyspace, { id, outcome, reason, write, found }, now, { 
       after,
       body: h('p', 'No key changes. The difference leaves the list, and can no longer be undone.'),
       command: () => cli('differences acknowledge', { keyspace }, id),
-      run: () => request('DELETE', `${base}/differences/${id}`).then(() => 'Acknowledged the difference.'),
+      run: async () => acknowledged(await request('DELETE', `${base}/differences/${id}`), 'difference'),
     });
   const written =
     write.op === 'put'
@@ -208,9 +213,7 @@ async function differences(keyspace, view) {
       after: view.after,
       body: h('p', 'No key changes. All differences leave the list, also those on other pages. Held writes stay.'),
       command: () => cli('differences acknowledge', { all: true, keyspace }),
-      async run() {
-        return `Acknowledged ${plural((await request('DELETE', url, { query })).data.acknowledged, 'difference')}.`;
-      },
+      run: async () => acknowledged(await request('DELETE', url, { query }), 'difference'),
     });
   };
   return [
@@ -298,21 +301,25 @@ async function lost(data, view) {
   const writes = rows.filter((loss) => loss.kind === 'write');
   const now = await currentValues(writes);
   /** @param {{id: string}[]} losses */
-  const remove = (losses) =>
-    request('DELETE', '/v1/lost-writes', { query: { ids: losses.map(({ id }) => id).join() } });
+  async function remove(losses) {
+    const sum = { acknowledged: 0 };
+    for (let at = 0; at < losses.length; at += IDS_MAX) {
+      const ids = losses.slice(at, at + IDS_MAX).map(({ id }) => id);
+      const { data: result } = await request('DELETE', '/v1/lost-writes', { query: { ids: ids.join() } });
+      sum.acknowledged += result.acknowledged;
+    }
+    return acknowledged({ data: sum }, 'item');
+  }
   const body = () => h('p', 'No key changes. The record of the loss is removed for all users.');
   const all = () =>
     act({
       title: `Acknowledge ${plural(data.items.length, 'item')}`,
       action: 'Acknowledge all',
       name: 'all',
-      body: body(),
+      body: [body(), data.next && h('p', 'The items on later pages stay.')],
       after: view.after,
       command: () => cli('lost-writes', { acknowledge: 'all' }),
-      async run() {
-        for (let at = 0; at < data.items.length; at += IDS_MAX) await remove(data.items.slice(at, at + IDS_MAX));
-        return `Acknowledged ${plural(data.items.length, 'item')}.`;
-      },
+      run: () => remove(data.items),
     });
   return [
     h('div.row', h('h2.grow', 'Lost writes'), rows.length > 1 && button('Acknowledge all', all)),
@@ -340,7 +347,7 @@ async function lost(data, view) {
             body: body(),
             after: view.after,
             command: () => cli('lost-writes', { acknowledge: loss.id }),
-            run: () => remove([loss]).then(() => 'Acknowledged the loss.'),
+            run: () => remove([loss]),
           }),
         ),
       ),
@@ -365,11 +372,12 @@ export default async function show(page) {
   const [sources, inner] = [pager(() => refresh()), pager(() => refresh())];
   const pages = pager(() => {
     inner.reset();
-    refresh();
+    return refresh();
   });
   const view = { pages, inner, after: () => refresh() };
-  /** Counts of superseded writes. Each costs a long page, so only the selection's count is renewed. */
+  /** The text of each list's count. */
   const counted = new Map();
+  let countedMs = 0;
   /** @param {any} data @param {string} noun */
   const amount = (data, noun) => data.items.length > 0 && `${count(data.items.length)}${data.next ? '+' : ''} ${noun}`;
 
@@ -383,6 +391,10 @@ export default async function show(page) {
       (name) => isLeaderless(name) || contracts.get(name).on_partition === 'degrade',
     );
     const { rows, bar } = sources.slice(names, KEYSPACES);
+    if (Date.now() - countedMs > RECOUNT_MS) {
+      counted.clear();
+      countedMs = Date.now();
+    }
     const asked = rows.filter((name) => !isLeaderless(name) || !counted.has(name));
     const [losses, ...parts] = await getAll([
       '/v1/lost-writes',
@@ -408,7 +420,7 @@ export default async function show(page) {
       const data = await get(path`/v1/keyspaces/${selected}/conflicts`, { cursor: pages.cursor });
       if (!pages.cursor) counted.set(selected, amount(data, 'superseded'));
       return superseded(selected, data, view);
-    })().catch(problemView);
+    })().catch((error) => (isUnreachable(error) ? Promise.reject(error) : problemView(error)));
     const entries = ['', ...rows].map((name) =>
       h(
         'li',
@@ -417,11 +429,12 @@ export default async function show(page) {
           'button',
           {
             'aria-current': String(name === selected),
-            onclick() {
+            async onclick() {
               page.set({ keyspace: name || null, tab: name ? null : 'lost' });
               pages.reset();
               inner.reset();
-              refresh();
+              await refresh();
+              reveal(content.querySelector('.split > :last-child') ?? content);
             },
           },
           h('span.grow.clip', name || 'Lost writes'),

@@ -1,13 +1,13 @@
 // The list of keyspaces, and one keyspace with its contract in plain words.
 
-import { cli } from '../lib/action.js';
-import { Problem, get, path, request } from '../lib/api.js';
+import { noEffect, report, scopeNote } from '../lib/action.js';
+import { Problem, get, path } from '../lib/api.js';
 import { disruptionNotices, getCluster, healthBadge, silentNodes, sizeOf } from '../lib/cluster.js';
-import { confirmName } from '../lib/dialog.js';
 import { h } from '../lib/dom.js';
 import { bytes, count, duration, list, nodeList, plural } from '../lib/format.js';
 import { go, href } from '../lib/router.js';
-import { badge, button, card, empty, facts, header, live, meter, pager, stat, table, toast } from '../lib/ui.js';
+import { badge, button, card, empty, facts, header, live, meter, pager, stat, table } from '../lib/ui.js';
+import { changeProtection, remove } from './keyspaces/deletion.js';
 import { FIELDS, editContract, explanationView } from './keyspaces/contract.js';
 
 /** @typedef {import('./keyspaces/contract.js').Keyspace} Keyspace */
@@ -64,11 +64,13 @@ function showAll(page, readUsage) {
   const pages = pager(() => refresh());
   const create = async () => {
     const created = await editContract();
-    if (created) go('keyspaces', { keyspace: created.name });
+    if (!created) return;
+    report(created.isNew ? 'Created the keyspace.' : noEffect('the keyspace exists with this contract'));
+    go('keyspaces', { keyspace: created.name });
   };
   const subtitle = 'Each keyspace has a contract, which states what happens to its data when something fails.';
   page.root.append(header('Keyspaces', subtitle, button('New keyspace', create, { kind: 'primary', icon: 'plus' })));
-  page.root.append(body);
+  page.root.append(body, scopeNote('The list has only the keyspaces in which you have a permission.'));
   const refresh = live(page.signal, body, REFRESH_MS, async () => {
     /** @type {Keyspace[]} */
     const keyspaces = (await get('/v1/keyspaces', LOCAL)).keyspaces;
@@ -106,19 +108,8 @@ function showOne(page, name, readUsage) {
   const pages = pager(() => refresh());
   const alter = async () => {
     const altered = await editContract(await get(url, LOCAL));
-    if (altered) toast(`Changed ${list(altered.changes ?? [])}`, 'ok');
+    if (altered) report(altered.changes?.length ? `Changed ${list(altered.changes)}` : noEffect('no setting differs'));
     refresh();
-  };
-  const remove = async () => {
-    const warning = h('p', 'This permanently deletes all keys, streams and revisions of the keyspace.');
-    const deleted = await confirmName({
-      title: `Delete the keyspace ${name}`,
-      name,
-      body: h('div.stack', warning, cli('keyspace delete', {}, name)),
-      action: 'Delete',
-      run: () => request('DELETE', url),
-    });
-    if (deleted) go('keyspaces', {});
   };
   page.root.append(
     header(
@@ -126,7 +117,8 @@ function showOne(page, name, readUsage) {
       h('a', { href: href('keyspaces', {}) }, 'All keyspaces'),
       h('a.button', { href: href('keys', { keyspace: name }) }, 'Browse keys'),
       button('Alter contract', alter),
-      button('Delete', remove, { kind: 'danger', icon: 'trash' }),
+      button('Protection', () => changeProtection(name)),
+      button('Delete', () => remove(name), { kind: 'danger', icon: 'trash' }),
     ),
     body,
   );

@@ -3,12 +3,15 @@ import { request } from '../lib/api.js';
 import { getCluster } from '../lib/cluster.js';
 import { h, render, slot } from '../lib/dom.js';
 import { drawing } from '../lib/drawing.js';
-import { button, card, header, live, pager } from '../lib/ui.js';
+import { button, card, header, live, pager, reveal } from '../lib/ui.js';
 import { answers, changes, warnings } from './overview/answers.js';
 import { keyspaceTable, linkOf, nodeTable, zones } from './overview/nodes.js';
 import { prediction } from './overview/prediction.js';
 import { timeline } from './overview/timeline.js';
 import { traffic } from './overview/traffic.js';
+
+/** A prediction starts from the present nodes, links and contracts, so it is renewed. */
+const PREDICTION_MS = 2000;
 
 /** @param {import('../lib/router.js').Page} page */
 export default function show(page) {
@@ -24,16 +27,17 @@ export default function show(page) {
 
   const selected = (/** @type {string} */ name) => page.params.get(name)?.match(/\d+(-\d+)?/g) ?? [];
   const hasSelection = () => selected('lose').length + selected('cut').length > 0;
-  const predict = live(page.signal, predicted, 0, async () => {
+  const predict = live(page.signal, predicted, PREDICTION_MS, async () => {
     if (!hasSelection()) return null;
     const lose = selected('lose').map(Number);
     const cut = selected('cut').map((link) => link.split('-').map(Number));
     return prediction((await request('POST', '/v1/plan', { json: { lose, cut } })).data, lose, cut);
   });
-  const choose = (/** @type {import('../lib/router.js').Params} */ params) => {
+  const choose = async (/** @type {import('../lib/router.js').Params} */ params) => {
     page.set(params);
     redraw();
-    return predict();
+    await predict();
+    if (hasSelection()) reveal(predicted);
   };
   /** @param {string} name @param {string} item */
   const toggle = (name, item) => {
@@ -78,14 +82,10 @@ export default function show(page) {
 
   page.root.append(h('div.sr', header('Overview')), body);
   addEventListener('resize', redraw, { signal: page.signal });
-  const silent = () => cluster?.nodes.map((/** @type {any} */ node) => node.silent).join();
   live(page.signal, body, 1000, async () => {
-    const before = silent();
     cluster = await getCluster();
     body.classList.toggle('outage', cluster.health.state === 'outage' || Boolean(cluster.split));
     load.add(cluster.nodes);
-    // A prediction includes the nodes that are lost already.
-    if (before && before !== silent()) predict();
     return view();
   });
 }

@@ -24,7 +24,11 @@ function showFunctions(page, keyspace) {
   const link = (one, state, text) => h('a', { href: href('runs', { keyspace, function: one.name, state }) }, text);
   /** @type {import('../lib/ui.js').Column<any>[]} */
   const columns = [
-    { title: 'Function', class: 'wrap', cell: (one) => link(one, null, one.name) },
+    {
+      title: 'Function',
+      class: 'wrap',
+      cell: (one) => [link(one, null, one.name), one.partial && [' ', badge('still counting', 'info')]],
+    },
     ...STATES.map((state) => ({
       title: capital(state),
       class: 'num',

@@ -1,10 +1,11 @@
 // The slow requests of all nodes, and the phases that took their time.
 import { cli } from '../lib/action.js';
-import { get, poll } from '../lib/api.js';
+import { get } from '../lib/api.js';
 import { h, render } from '../lib/dom.js';
-import { problemView } from '../lib/explain.js';
 import { capital, count, duration, nodeList, plural, time } from '../lib/format.js';
-import { badge, card, empty, facts, header, manualLink, meter, notice, pager, table } from '../lib/ui.js';
+import {
+  badge, card, empty, facts, header, live, manualLink, meter, notice, pager, staleNote, table,
+} from '../lib/ui.js';
 import { printable } from '../lib/value.js';
 
 /** The usual reason why a phase is the longest. @type {Record<string, string>} */
@@ -82,10 +83,13 @@ const COLUMNS = [
 
 /** @param {import('../lib/router.js').Page} page */
 export default function show(page) {
-  /** @type {{requests: any[], nodes: any[], unanswered: number[]} | undefined} */
+  /** @type {{requests: any[], nodes: any[], unanswered: number[], readMs: number}} */
   let slow;
-  const body = h('div.stack', h('p.loading', 'Loading…'));
+  const body = h('div.stack');
+  const draw = () => slow && !body.querySelector('[data-problem]') && render(body, view());
   const pages = pager(draw);
+  // New requests must not move a row that the user reads.
+  const isHeld = () => Boolean(body.querySelector('td details[open]'));
   const search = h('input', {
     type: 'search',
     'aria-label': 'Filter',
@@ -98,11 +102,12 @@ export default function show(page) {
     },
   });
 
-  function draw() {
-    if (!slow) return;
+  function view() {
     const { nodes, unanswered } = slow;
     const requests = slow.requests.filter((r) =>
-      [r.keyspace, keyOf(r), r.user, r.api, r.error, causeOf(r), r.trace_id].some((t) => t?.includes(search.value)),
+      [r.keyspace, keyOf(r), r.user, `${r.api} ${r.operation}`, r.error, causeOf(r), r.trace_id].some((text) =>
+        text?.includes(search.value),
+      ),
     );
     const threshold = duration(Math.max(...nodes.map((node) => node.threshold_ms)));
     const total = nodes.reduce((sum, node) => sum + node.total, 0);
@@ -111,23 +116,19 @@ export default function show(page) {
     const none = empty(search.value ? 'No slow request matches' : 'No slow requests');
     const key = (/** @type {any} */ r) => `${r.node} ${r.time_ms} ${r.took_us} ${r.address}`;
     const list = table(COLUMNS, rows, { label: 'Slow requests', key, empty: none });
-    render(
-      body,
+    return [
       unanswered.length > 0 &&
         notice('warn', `${capital(nodeList(unanswered))} did not answer. `, 'Requests sent there are missing.'),
       requests.length > 0 && card('Causes', causes(requests)),
-      card('Requests', [list, bar], h('span.muted.small', counts)),
-    );
+      card('Requests', [list, bar], isHeld() && staleNote(slow.readMs), h('span.muted.small', counts)),
+    ];
   }
 
   const subtitle = ['Recent slow requests, and ', manualLink('docs/operating/slow.md', 'where their time went'), '.'];
   page.root.append(header('Slow', subtitle, search), body, h('div', cli('slow', {})));
-  const load = async () => {
+  live(page.signal, body, 3000, async () => {
     const loaded = await get('/v1/slow', {}, page.signal);
-    // New requests must not move a row that the user reads.
-    if (body.querySelector('td details[open]')) return;
-    slow = loaded;
-    draw();
-  };
-  poll(page.signal, 3000, load, (error) => render(body, problemView(error)));
+    if (!isHeld()) slow = { ...loaded, readMs: Date.now() };
+    return view();
+  });
 }

@@ -4,6 +4,7 @@ import { get } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
 import { count, time } from '../../lib/format.js';
 import { badge, card, empty, live, pager, table } from '../../lib/ui.js';
+import { printable } from '../../lib/value.js';
 
 const ROWS = 50;
 
@@ -18,7 +19,13 @@ export function showAudit(page, root) {
     const [start, end] = [first?.offset ?? last, Number(pages.cursor ?? last)];
     const from = Math.max(start, end - ROWS);
     /** @type {any[]} */
-    const records = from < end ? (await get('/v1/audit', { from, max: end - from })).records : [];
+    const records = [];
+    // A response with large records ends early.
+    for (let at = from; at < end; ) {
+      const part = await get('/v1/audit', { from: at, max: end - at });
+      records.push(...part.records.filter((/** @type {any} */ { offset }) => offset < end));
+      at = part.records.length ? part.next : end;
+    }
     return [
       card(null, [
         table(
@@ -31,7 +38,7 @@ export function showAudit(page, root) {
             },
             { title: 'User', cell: (event) => event.user ?? '–' },
             { title: 'Action', cell: (event) => event.action + (event.count > 1 ? ` × ${count(event.count)}` : '') },
-            { title: 'Resource', class: 'wrap long', cell: (event) => event.resource?.slice(0, 1024) },
+            { title: 'Resource', class: 'wrap long', cell: (event) => printable(event.resource ?? '', 1024) },
             {
               title: 'Source',
               cell: (event) => [event.api, event.address, `node ${event.node}`].filter(Boolean).join(' · '),

@@ -1,11 +1,11 @@
 // Roles and their grants.
-import { act, cli } from '../../lib/action.js';
-import { path } from '../../lib/api.js';
+import { act, changeAccess, cli, noEffect } from '../../lib/action.js';
+import { get, path } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
 import { list, plural } from '../../lib/format.js';
 import { button, card, empty, field, pager, select, table } from '../../lib/ui.js';
 import { hex as hexOf, printable, toBytes } from '../../lib/value.js';
-import { change, removeButton } from './users.js';
+import { removeButton } from './users.js';
 
 /** @typedef {import('../access.js').Context} Context */
 
@@ -50,16 +50,20 @@ function addGrant(name, { after }) {
   ];
   const action = select(['read', 'write', 'describe', 'manage', 'admin', ...OF_CLUSTER], 'read');
   const kind = select([['', 'the whole keyspace'], 'keys', 'streams', 'groups', 'transactions', 'channels'], '');
-  const match = select(Object.entries({ prefix: 'begin with', name: 'are exactly' }), 'prefix');
+  const match = select(Object.entries({ prefix: 'begin with', name: 'are exactly', start: 'are from' }), 'prefix');
+  const end = h('input');
+  const endField = field('Up to', end, 'This name is excluded. Empty for no end.');
   function grant() {
     kind.disabled = [...OF_CLUSTER, 'admin'].includes(action.value);
     const chosen = kind.disabled ? '' : kind.value;
     keyspace.disabled = OF_CLUSTER.includes(action.value) || chosen === 'channels';
     match.disabled = text.disabled = !chosen;
+    endField.hidden = !chosen || match.value !== 'start';
     return {
       action: action.value,
       ...(!keyspace.disabled && { keyspace: keyspace.value }),
       ...(chosen && { kind: chosen, [match.value]: text.value }),
+      ...(!endField.hidden && end.value && { end: end.value }),
     };
   }
   return act({
@@ -69,10 +73,35 @@ function addGrant(name, { after }) {
     body: [
       h('div.form', field('Role', role, 'A new name creates a role.'), field('Action', action)),
       h('div.form', field('Keyspace', keyspace, '* stands for every keyspace.'), field('Applies to', kind)),
-      h('div.form', field('Whose names', match), field('Text', text)),
+      h('div.form', field('Whose names', match), field('Text', text), endField),
     ],
     command: () => grantCommand('grant', role.value, grant()),
-    run: () => change('Granted the permission.', 'PATCH', path`/v1/roles/${role.value}`, { grant: [grant()] }),
+    async run() {
+      const grantsNow = async () => {
+        const found = (await get('/v1/roles')).roles.find((/** @type {any} */ one) => one.name === role.value);
+        return JSON.stringify(found?.grants);
+      };
+      const before = await grantsNow();
+      const url = path`/v1/roles/${role.value}`;
+      const done = await changeAccess('Granted the permission.', 'PATCH', url, { grant: [grant()] });
+      // The response does not tell whether the grant is new.
+      const isSame = before && before === (await grantsNow().catch(() => null));
+      return isSame ? noEffect('the role has this grant already') : done;
+    },
+  });
+}
+
+/** @param {{name: string, audit: string}} role @param {Context} context */
+function setAudit({ name, audit }, { after }) {
+  const level = select(['denials', 'writes', 'all'], audit);
+  return act({
+    title: `Audit of ${name}`,
+    action: 'Save',
+    after,
+    body: field('Recorded requests', level, "The audit log records these data requests of the role's users."),
+    command: () => cli('role set', { audit: level.value }, name),
+    run: () =>
+      changeAccess(`The audit level is ${level.value}.`, 'PATCH', path`/v1/roles/${name}`, { audit: level.value }),
   });
 }
 
@@ -81,7 +110,7 @@ export function roles(context) {
   const { isAdmin, after } = context;
   const pages = pager(after);
   /** @param {any} role */
-  function detail({ name, grants, users }) {
+  function detail({ name, grants, users, audit }) {
     const url = path`/v1/roles/${name}`;
     /** @param {any} grant */
     const revoke = (grant) =>
@@ -93,7 +122,7 @@ export function roles(context) {
           after,
           body: h('p', `The role loses ${grant.action} on ${resource(grant)}.`),
           command: () => grantCommand('revoke', name, grant),
-          run: () => change('Revoked the permission.', 'PATCH', url, { revoke: [grant] }),
+          run: () => changeAccess('Revoked the permission.', 'PATCH', url, { revoke: [grant] }),
         }),
       );
     const effect = `The role is also taken from its ${plural(users.length, 'user')}, and from tokens.`;
@@ -116,7 +145,11 @@ export function roles(context) {
         bar,
       ],
       isAdmin &&
-        name !== 'root' && [button('Grant', () => addGrant(name, context)), removeButton('role', name, effect, after)],
+        name !== 'root' && [
+          button('Grant', () => addGrant(name, context)),
+          button('Audit', () => setAudit({ name, audit }, context)),
+          removeButton('role', name, effect, after),
+        ],
     );
   }
   return {

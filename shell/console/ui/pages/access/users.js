@@ -1,55 +1,48 @@
 // Users and their tokens.
-import { act, cli } from '../../lib/action.js';
-import { path, request } from '../../lib/api.js';
+import { act, changeAccess, cli, noEffect } from '../../lib/action.js';
+import { path } from '../../lib/api.js';
 import { dialog } from '../../lib/dialog.js';
 import { h } from '../../lib/dom.js';
-import { ago, count, list, nodeList, plural, time } from '../../lib/format.js';
+import { ago, count, list, plural, time } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { badge, button, card, copyButton, facts, field } from '../../lib/ui.js';
+import { editCertificates, editLimits } from './settings.js';
 
 /** @typedef {import('../access.js').Context} Context */
 /** @typedef {import('../access.js').Listing} Listing */
 
-/** Sends a change, and returns `done` with the nodes that lag behind. @param {string} done */
-export async function change(done, /** @type {string} */ method, /** @type {string} */ url, /** @type {any} */ json) {
-  const { unconfirmed } = (await request(method, url, { json })).data;
-  return unconfirmed.length ? `${done} Not yet confirmed by ${nodeList(unconfirmed)}.` : done;
-}
-
 /** @param {'user' | 'role'} noun @param {string} name @param {string} effect @param {() => void} after */
 export function removeButton(noun, name, effect, after) {
-  const run = () => change(`Removed the ${noun}.`, 'DELETE', path`/v1/${noun}s/${name}`, undefined);
+  const run = () => changeAccess(`Removed the ${noun}.`, 'DELETE', path`/v1/${noun}s/${name}`);
   const command = () => cli(`${noun} remove`, {}, name);
   const remove = () =>
     act({ title: `Remove ${name}`, action: 'Remove', name, after, body: h('p', effect), command, run });
   return button('Remove', remove, { kind: 'danger' });
 }
 
-/** @param {HTMLInputElement} input */
-const words = (input) =>
-  input.value
-    .split(',')
-    .map((word) => word.trim())
-    .filter(Boolean);
+/** A role's name can have commas and spaces, but no line break. @param {string[]} roles */
+const rolesInput = (roles = []) => h('textarea', { rows: 2, spellcheck: 'false', value: roles.join('\n') });
+/** @param {HTMLTextAreaElement} input */
+const lines = (input) => input.value.split('\n').filter(Boolean);
 const passwordInput = () => h('input', { type: 'password', autocomplete: 'new-password' });
 
 /** @param {Context} context */
 function addUser({ after }) {
-  const [name, roles, password] = [h('input', { required: true }), h('input'), passwordInput()];
+  const [name, roles, password] = [h('input', { required: true }), rolesInput(), passwordInput()];
   return act({
     title: 'Add a user',
     action: 'Add',
     after,
     body: [
       field('Name', name),
-      field('Roles', roles, 'Separated by commas.'),
+      field('Roles', roles, 'One on each line.'),
       field('Password', password, 'Optional.'),
     ],
-    command: () => cli('user add', { role: words(roles), 'password-file': password.value && '-' }, name.value),
+    command: () => cli('user add', { role: lines(roles), 'password-file': password.value && '-' }, name.value),
     run: () =>
-      change('Added the user.', 'POST', '/v1/users', {
+      changeAccess('Added the user.', 'POST', '/v1/users', {
         name: name.value,
-        roles: words(roles),
+        roles: lines(roles),
         password: password.value || undefined,
       }),
   });
@@ -57,7 +50,7 @@ function addUser({ after }) {
 
 /** @param {string} owner @param {Context} context */
 async function createToken(owner, { after }) {
-  const [user, label, roles] = [h('input', { value: owner, required: true }), h('input'), h('input')];
+  const [user, label, roles] = [h('input', { value: owner, required: true }), h('input'), rolesInput()];
   const days = h('input', { type: 'number', min: 1, value: 30 });
   const seconds = () => (days.value ? Number(days.value) * 86_400 : undefined);
   let secret = '';
@@ -70,15 +63,15 @@ async function createToken(owner, { after }) {
       h(
         'div.form',
         field('Days', days, 'Empty for no expiry.'),
-        field('Roles', roles, "Empty for all the user's roles."),
+        field('Roles', roles, "One on each line, or empty for all the user's roles."),
       ),
     ],
     command: () =>
-      cli('token create', { user: user.value, label: label.value, 'ttl-s': seconds(), role: words(roles) }),
+      cli('token create', { user: user.value, label: label.value, 'ttl-s': seconds(), role: lines(roles) }),
     async run(once) {
       const limits = {
         ttl_ms: days.value ? Number(seconds()) * 1000 : undefined,
-        roles: roles.value ? words(roles) : undefined,
+        roles: lines(roles).length ? lines(roles) : undefined,
       };
       const json = { user: user.value, label: label.value, ...limits };
       ({ secret } = (await once('POST', '/v1/tokens', { json, keyless: true })).data);
@@ -101,20 +94,24 @@ function userDetail(user, context) {
   const { name, disabled } = user;
   const [{ isAdmin, after }, url] = [context, path`/v1/users/${name}`];
   const editRoles = () => {
-    const input = h('input', { value: user.roles.join(', ') });
+    const input = rolesInput(user.roles);
     /** @type {() => string[][]} */
     const changes = () => [
-      words(input).filter((role) => !user.roles.includes(role)),
-      user.roles.filter((/** @type {string} */ role) => !words(input).includes(role)),
+      lines(input).filter((role) => !user.roles.includes(role)),
+      user.roles.filter((/** @type {string} */ role) => !lines(input).includes(role)),
     ];
     return act({
       title: `Roles of ${name}`,
       action: 'Save',
       after,
-      body: field('Roles', input, 'Separated by commas.'),
+      body: field('Roles', input, 'One on each line.'),
       command: () =>
         changes().map((roles, at) => roles.length > 0 && cli(at ? 'user revoke' : 'user grant', {}, name, ...roles)),
-      run: () => change('Changed the roles.', 'PATCH', url, { add_roles: changes()[0], remove_roles: changes()[1] }),
+      async run() {
+        const [added, removed] = changes();
+        if (!added.length && !removed.length) return noEffect('no role differs');
+        return changeAccess('Changed the roles.', 'PATCH', url, { add_roles: added, remove_roles: removed });
+      },
     });
   };
   const setPassword = () => {
@@ -125,7 +122,7 @@ function userDetail(user, context) {
       after,
       body: field('New password', input, 'Logins with the earlier password end.'),
       command: () => cli('user set', { 'password-file': '-', scram: user.scram }, name),
-      run: () => change('Set the password.', 'PATCH', url, { password: input.value, scram: user.scram }),
+      run: () => changeAccess('Set the password.', 'PATCH', url, { password: input.value, scram: user.scram }),
     });
   };
   const verb = disabled ? 'Enable' : 'Disable';
@@ -137,7 +134,7 @@ function userDetail(user, context) {
       after,
       body: h('p', `All credentials of the user are ${disabled ? 'accepted again' : 'rejected'}.`),
       command: () => cli('user set', { [verb.toLowerCase()]: true }, name),
-      run: () => change(`${verb}d the user.`, 'PATCH', url, { disabled: !disabled }),
+      run: () => changeAccess(`${verb}d the user.`, 'PATCH', url, { disabled: !disabled }),
     });
   const limits = Object.entries(user.limits).map(([limit, value]) => `${limit} ${count(value)}`);
   return card(
@@ -164,6 +161,8 @@ function userDetail(user, context) {
         button('Set password', setPassword),
         isAdmin && [
           button('Edit roles', editRoles),
+          button('Certificates', () => editCertificates(user, after)),
+          button('Limits', () => editLimits(user, after)),
           button(verb, toggle),
           removeButton('user', name, 'The user is removed with all credentials. Its watches and consumers end.', after),
         ],
@@ -207,7 +206,7 @@ const revoke = ({ id, user }, { after }) =>
       after,
       body: h('p', `The token no longer logs in ${user}, and its connections end.`),
       command: () => cli('token revoke', {}, id),
-      run: () => change('Revoked the token.', 'DELETE', `/v1/tokens/${id}`, undefined),
+      run: () => changeAccess('Revoked the token.', 'DELETE', `/v1/tokens/${id}`),
     }),
   );
 

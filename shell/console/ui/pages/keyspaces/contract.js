@@ -9,7 +9,7 @@ import { bytes, duration, sentence } from '../../lib/format.js';
 import { button, facts, field, notice, select } from '../../lib/ui.js';
 
 /** @typedef {Record<string, string | number | boolean | null>} Contract */
-/** @typedef {{name: string, version: number, contract: Contract, changes?: string[]}} Keyspace */
+/** @typedef {{name: string, version: number, contract: Contract, changes?: string[], isNew?: boolean}} Keyspace */
 
 /** The fields that the form shows without "More". */
 const MAIN_FIELDS = ['replication', 'on_partition', 'ack', 'read', 'values', 'shards'];
@@ -166,7 +166,8 @@ export async function editContract(existing) {
     run: async () => {
       const headers = existing && { 'If-Match': `"${existing.version}"` };
       const method = existing ? 'PATCH' : 'PUT';
-      return (await request(method, path`/v1/keyspaces/${name}`, { json: changes(), headers })).data;
+      const { data, status } = await request(method, path`/v1/keyspaces/${name}`, { json: changes(), headers });
+      return { ...data, isNew: status === 201 };
     },
   });
 }

@@ -1,5 +1,5 @@
 // The answers at the top of the overview, the warnings, and the changes in progress.
-import { disruptions, HEALTH_TONES, isOnlyPaused, silentNodes, toneOf } from '../../lib/cluster.js';
+import { disruptions, HEALTH_TONES, isOnlyPaused, keyspaceList, silentNodes, toneOf } from '../../lib/cluster.js';
 import { h } from '../../lib/dom.js';
 import { withCode } from '../../lib/explain.js';
 import { capital, count, duration, list, nodeList, plural, sentence, time } from '../../lib/format.js';
@@ -26,7 +26,7 @@ function safety({ health, nodes, problems, tolerance, split }) {
 function budget({ state, says, failures_tolerated: spare, keyspaces }) {
   if (state === 'unknown') return ['warn', 'Unknown', says];
   const weakest = keyspaces.filter((keyspace) => keyspace.failures_tolerated === spare).map(({ name }) => name);
-  const names = weakest.length > 3 ? plural(weakest.length, 'keyspace') : list(weakest);
+  const names = keyspaceList(weakest);
   if (spare === null) return ['bad', 'No node', `Too much has failed already for ${names}.`];
   if (spare === 0) return ['warn', 'No node', `The next failure can stop writes to ${names}.`];
   const zones = [...new Set(keyspaces.flatMap((keyspace) => keyspace.vital_zones))];
@@ -42,19 +42,18 @@ function copy(standby) {
   const { time_ms: timeMs, lag_ms: lagMs, slowest, partial, from_standby: isJudged, uncopied, switching } = standby;
   const { nodes, nodes_needed: needed, joining = [] } = standby;
   const lags = lagMs > STANDBY_LAG_MS_MAX;
-  const names = (/** @type {string[]} */ all) => (all.length > 3 ? plural(all.length, 'keyspace') : list(all));
   const whole = isJudged
     ? 'with whole transactions'
     : 'but only a standby node can tell whether transactions are whole';
-  const transactions = partial.length ? `but transactions may be partial in ${names(partial)}` : whole;
+  const transactions = partial.length ? `but transactions may be partial in ${keyspaceList(partial)}` : whole;
   const text = [
     timeMs == null
       ? 'A promotion could lose any write.'
       : `It has every write from before ${time(timeMs)}, ${transactions}.`,
     timeMs != null && needed > 1 && `That time needs ${needed} of the ${nodes.length} standby nodes.`,
     joining.length > 0 && `It waits for the first copy of ${plural(joining.length, 'node')}.`,
-    lags && slowest && `The slowest keyspace is ${slowest}.`,
-    uncopied.length > 0 && `It has no copy of ${names(uncopied)} (Paxos or leaderless).`,
+    lags && slowest && `The slowest copy is that of ${keyspaceList([slowest])}.`,
+    uncopied.length > 0 && `It has no copy of ${keyspaceList(uncopied)} (Paxos or leaderless).`,
     switching && 'A switch is under way.',
   ];
   const tone = timeMs == null || lags || partial.length ? 'warn' : 'ok';

@@ -40,8 +40,6 @@ function jsonField(label) {
 /** @param {string} keyspace @param {string} shown The function that the page shows. */
 export function startRun(keyspace, shown) {
   const [name, id, key, input] = [textInput(shown), textInput(), textInput('', false), jsonField('Input')];
-  // A browser resolves these two names as steps of a path.
-  name.pattern = '(?!\\.\\.?$).*';
   const address = () => ({ keyspace, function: name.value, id: id.value });
   return act({
     title: shown ? `Start a run of ${shown}` : 'Start a run',

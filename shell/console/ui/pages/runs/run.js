@@ -14,6 +14,8 @@ import { timeline } from './timeline.js';
 
 /** Pages of steps that are read without a click. A run's steps can have 64 MiB. */
 const PAGES_AT_FIRST = 5;
+/** A further attempt of a step changes only that step, so the later pages of an unfinished run are renewed. */
+const LATER_PAGES_MS = 5000;
 
 /** @param {string} keyspace @param {Run} run */
 function statusView(keyspace, run) {
@@ -53,19 +55,19 @@ export function showRun(page, address) {
   const body = h('div.stack');
   const rows = pager(() => refresh());
   let pagesMax = PAGES_AT_FIRST;
-  let known = { status: '', steps: /** @type {Step[]} */ ([]), isComplete: true };
+  let known = { status: '', steps: /** @type {Step[]} */ ([]), isComplete: true, readMs: 0 };
   page.root.append(body);
 
-  /** Reads the further pages only if the first page or the status has changed. @param {any} first */
+  /** Reads the later pages if the first page or the status has changed, or if they are old. @param {any} first */
   async function readSteps({ run, steps, next }) {
     const status = JSON.stringify([run, steps, pagesMax]);
-    if (status === known.status) return known;
+    if (status === known.status && (hasEnded(run) || Date.now() - known.readMs < LATER_PAGES_MS)) return known;
     for (let pages = 1; next !== null && pages < pagesMax; pages += 1) {
       const more = await get(url, { id, after: next });
       [steps, next] = [[...steps, ...more.steps], more.next];
     }
     steps.sort((/** @type {Step} */ a, /** @type {Step} */ b) => a.number - b.number);
-    return { status, steps, isComplete: next === null };
+    return { status, steps, isComplete: next === null, readMs: Date.now() };
   }
 
   function readAll() {

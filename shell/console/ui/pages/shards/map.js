@@ -74,6 +74,7 @@ export function shardMap({ nodes, shards: all, moves }, name) {
   const drawNode = (/** @type {PlacedNode} */ { node, is_data, reachable }) => {
     const own = shards.flatMap((shard) => shard.replicas.filter((r) => r.node === node).map((r) => ({ shard, r })));
     const size = bytes(reachable ? own.reduce((sum, { r }) => sum + (r.bytes ?? 0), 0) : null);
+    const bound = reachable && own.some(({ r }) => r.bytes === null) ? '≥ ' : '';
     return s(
       'g',
       { key: node, class: !reachable && 'bad', 'data-node': node, transform: `translate(0 ${middles.get(node)})` },
@@ -81,7 +82,7 @@ export function shardMap({ nodes, shards: all, moves }, name) {
       s('text.name', { x: 10, y: 4 }, `Node ${node}`),
       s('text', { x: 76, y: 4 }, reachable ? is_data && 'data' : 'silent'),
       own.map(({ shard, r }) => drawReplica(shard, r)),
-      s('text.total', { x: width - 10, y: 4 }, `${plural(own.length, 'replica')}, ${size}`),
+      s('text.total', { x: width - 10, y: 4 }, `${plural(own.length, 'replica')}, ${bound}${size}`),
     );
   };
   const drawMove = (/** @type {Move} */ { shard, from, to, message }) => {
