@@ -9,8 +9,8 @@ from urllib.parse import quote
 from playwright.sync_api import expect
 
 import harness
-from browser import HTML, console_of
-from fixture import with_users
+from browser import HTML, Tab, console_of
+from fixture import add_redis_user, with_users
 from harness.api_clients import Login
 
 BASE = "/v1/keyspaces/default"
@@ -134,4 +134,80 @@ def denied(options: argparse.Namespace, scratch: str, _dice: random.Random) -> s
     return f"{len(pages)} views show no data, and name the missing permission"
 
 
-PARTS: dict[str, harness.Part] = {"access": access, "denied": denied}
+def save(tab: Tab, action: str, report: str) -> None:
+    """Submits the open dialog, which must close with this report."""
+    tab.page.get_by_role("dialog").get_by_role("button", name=action).click()
+    expect(tab.page.get_by_role("dialog")).to_have_count(0)
+    expect(tab.page.locator("#toasts")).to_contain_text(report)
+
+
+def user_names(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
+    with with_users(options.binary, scratch) as cluster, console_of(options, cluster, cluster.root) as tab:
+        page, dialog = tab.page, tab.page.get_by_role("dialog")
+        names = "bo:b", "..", "."
+        for name in names:
+            add_redis_user(cluster, name)
+            tab.go("access", user=name)
+            page.get_by_role("button", name="Remove").click()
+            dialog.get_by_label("to confirm").fill(name)
+            save(tab, "Remove", "Removed the user")
+            expect(page.get_by_text("The selected user is not in the list")).to_be_visible()
+        page.get_by_role("button", name="Add user").click()
+        with tab.expecting(409, 422):
+            for name in names:
+                dialog.get_by_label("Name").fill(name)
+                dialog.get_by_role("button", name="Add").click()
+                expect(dialog).to_contain_text(f'"{name}" is not valid as the name of a user')
+        assert [user["name"] for user in cluster.admin("GET", "/v1/users")["users"]] == ["admin"]
+    return "the names that HTTP cannot carry are refused, and existing users of these names can be removed"
+
+
+def user_settings(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
+    with with_users(options.binary, scratch) as cluster, console_of(options, cluster, cluster.root) as tab:
+        page, dialog = tab.page, tab.page.get_by_role("dialog")
+        role, url = "north, east", f"/v1/roles/{quote('north, east')}"
+        for number in range(30):
+            cluster.admin("POST", "/v1/users", {"name": f"clerk-{number:02}"})
+        tab.go("access", tab="roles")
+        for report in "Granted the permission", "Nothing was changed":
+            page.get_by_role("button", name="Add role").click()
+            dialog.get_by_role("textbox", name="Role").fill(role)
+            dialog.get_by_label("Applies to").select_option("keys")
+            dialog.get_by_label("Whose names").select_option("start")
+            dialog.get_by_label("Text").fill("a")
+            dialog.get_by_label("Up to").fill("m")
+            tab.screenshot("grant-range")
+            save(tab, "Grant", report)
+        page.get_by_role("button", name=role).click()
+        expect(page.get_by_role("table", name="Grants")).to_contain_text("keys from a to m")
+        page.get_by_role("button", name="Audit", exact=True).click()
+        dialog.get_by_label("Recorded requests").select_option("writes")
+        save(tab, "Save", "The audit level is writes")
+        assert cluster.admin("GET", url)["audit"] == "writes"
+
+        tab.go("access", tab="users")
+        page.get_by_role("button", name="clerk-23").click()
+        expect(page.get_by_role("heading", name="clerk-23")).to_be_in_viewport()
+        page.get_by_role("button", name="Edit roles").click()
+        save(tab, "Save", "Nothing was changed: no role differs")
+        page.get_by_role("button", name="Edit roles").click()
+        dialog.get_by_label("Roles").fill(role)
+        save(tab, "Save", "Changed the roles")
+        page.get_by_role("button", name="Limits").click()
+        dialog.get_by_label("Requests per second").press_sequentially("1,001")
+        expect(dialog.locator(".command")).to_contain_text("user set clerk-23 --requests-per-s 1001")
+        save(tab, "Save", "Changed the limits")
+        user = cluster.admin("GET", "/v1/users/clerk-23")
+        assert (user["roles"], user["limits"]["requests_per_s"]) == ([role], 1001), user
+        tab.review("user-settings")
+
+        page.get_by_role("button", name="Add user").click()
+        dialog.get_by_label("Name").fill("admin")
+        with tab.expecting(409):
+            dialog.get_by_role("button", name="Add").click()
+            expect(dialog.locator("[data-problem=CONFLICT] strong")).to_contain_text('The user "admin" already exists')
+        tab.screenshot("user-exists")
+    return "a range, an audit level and limits are set, a selected user is in view, and reports say what happened"
+
+
+PARTS: dict[str, harness.Part] = {part.__name__: part for part in (access, denied, user_names, user_settings)}

@@ -9,6 +9,7 @@ import urllib.parse
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 from playwright.sync_api import ConsoleMessage, Dialog, Error, Locator, Page, Request, Route, expect, sync_playwright
 
@@ -170,14 +171,15 @@ class Tab:
 
 
 @contextmanager
-def open_console(options: argparse.Namespace, url: str, token: str | None = None) -> Iterator[Tab]:
-    """Starts Chromium for the console at `url`, and logs in if there is a token."""
+def open_console(options: argparse.Namespace, url: str, token: str | None = None, **context: Any) -> Iterator[Tab]:
+    """Starts Chromium for the console at `url`, and logs in if there is a token. `context` is for `new_page`."""
     chromium = shutil.which("chromium") or shutil.which("chromium-browser")
     if not chromium:
         raise harness.NotRun("chromium is not installed")
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=chromium, args=["--disable-gpu"])
-        tab = Tab(browser.new_page(viewport={"width": WIDE, "height": HEIGHT}, reduced_motion="reduce"), url, options)
+        page = browser.new_page(viewport={"width": WIDE, "height": HEIGHT}, reduced_motion="reduce", **context)
+        tab = Tab(page, url, options)
         try:
             if token:
                 tab.log_in(token)

@@ -70,6 +70,19 @@ def keyspaces(options: argparse.Namespace, scratch: str, _dice: random.Random) -
         expect(page.get_by_text("Contract, version 3")).to_be_visible()
         assert cluster.admin("GET", ORDERS)["contract"]["ack"] == "all"
 
+        page.get_by_role("button", name="Alter contract").click()
+        form.get_by_role("button", name="Alter").click()
+        expect(page.get_by_text("Nothing was changed: no setting differs")).to_be_visible()
+
+        page.get_by_role("button", name="Protection").click()
+        form.get_by_role("button", name="Protect").click()
+        expect(page.get_by_text("The keyspace is protected.")).to_be_visible()
+        assert cluster.http(cluster.root, "DELETE", ORDERS).json()["code"] == "PROTECTED"
+        page.get_by_role("button", name="Protection").click()
+        form.get_by_label("to confirm").fill("orders")
+        form.get_by_role("button", name="Lift the protection").click()
+        expect(page.get_by_text("The keyspace is no longer protected.")).to_be_visible()
+
         page.get_by_role("button", name="Delete").click()
         expect(form.get_by_role("button", name="Delete")).to_be_disabled()
         form.get_by_label("to confirm").fill("orders")
