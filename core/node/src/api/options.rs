@@ -51,8 +51,7 @@ pub struct Options {
     /// Whether a step of an attempt gives way to older requests, since the attempt may hold keys in other shards.
     pub gives_way: bool,
     /// Whether a write gets the consumers' margins of the disk and its quota, although it consumes no record itself.
-    /// A write of a run also gets a margin of `quota_bytes`. Workers of durable functions set it, and the steps of a
-    /// transaction inherit it from the whole.
+    /// Workers of durable functions set it, and the steps of a transaction inherit it from the whole.
     pub consumes: bool,
     /// The pause that a strong query begins or ends.
     pub pause: Option<Pause>,

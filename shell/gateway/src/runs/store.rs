@@ -68,7 +68,7 @@ impl NodeStore {
         }
     }
 
-    /// Lets the writes use the margins of consumers, so that a quota or a full disk stops starts and signals first.
+    /// Lets the writes use the margins of consumers, so that a disk quota or a full disk stops starts and signals first.
     pub(super) fn with_margins(mut self) -> NodeStore {
         self.options.consumes = true;
         self

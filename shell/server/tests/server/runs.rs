@@ -348,7 +348,7 @@ async fn a_disk_quota_refuses_starts_and_signals_while_a_worker_finishes_its_run
 }
 
 #[tokio::test]
-async fn runs_end_within_a_tenth_above_a_full_quota_and_force_deletes_the_others() {
+async fn force_deletes_a_run_that_a_full_quota_keeps_from_ending() {
     for shards in [1, 4] {
         let (_directory, node) = node().await;
         let contract = json!({"quota_bytes": shards * 40_000, "shards": shards});
@@ -370,19 +370,10 @@ async fn runs_end_within_a_tenth_above_a_full_quota_and_force_deletes_the_others
         let refusal = order.refusal("signal", json!({"id": "17", "name": "paid"})).await;
         assert!(refusal.ends_with("QUOTA_EXCEEDED"), "{refusal}");
 
-        let text = |bytes: usize| json!("x".repeat(bytes)).to_string();
-        let beyond = json!({"sequence": 1, "end": true, "result": text(5_000)});
+        let beyond = json!({"sequence": 1, "end": true, "result": json!("x".repeat(500)).to_string()});
         assert_eq!(order.work(&job, "commit", beyond).await["problem"]["code"], "QUOTA_EXCEEDED");
-        if shards == 1 {
-            order.finish(&job, json!({"sequence": 2, "end": true, "result": text(2_000)})).await;
-            assert_eq!(order.state("17").await, "completed");
-        } else {
-            // The timer of the wait makes this a transaction across shards, unless the run is in shard 0.
-            let wait = json!([{"name": "paid", "kind": "wait", "delay_ms": HOUR_MS}]);
-            order.finish(&job, json!({"sequence": 2, "steps": wait})).await;
-            assert_eq!(order.refusal("delete", json!({"id": "17"})).await, "409 CONFLICT");
-        }
-        assert_eq!(order.post("delete", json!({"id": "17", "force": shards > 1})).await["changed"], true);
+        assert_eq!(order.refusal("delete", json!({"id": "17"})).await, "409 CONFLICT");
+        assert_eq!(order.post("delete", json!({"id": "17", "force": true})).await["changed"], true);
         assert_eq!(order.refusal("run?id=17", Value::Null).await, "404 KEY_NOT_FOUND");
         node.stop().await;
     }

@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use keyspace::{
-    Command, LeaseCommand, Terms, Txn, TxnOp, codec::encode_command, entry::encode_entry, restore::Restore,
+    Command, LeaseCommand, Terms, Txn, codec::encode_command, entry::encode_entry, restore::Restore,
 };
 use raft_group::{ProposalPosition, ProposeError};
 use storage::StoreError;
 use stream::RuleSet;
-use types::{GroupId, Phase, SessionToken, Sharding, limits::RUN_KEY_PREFIX};
+use types::{GroupId, Phase, SessionToken, Sharding};
 
 use super::admit::{BatchSize, Candidate, Clocks, Objection};
 use crate::{
@@ -24,9 +24,6 @@ use crate::{
     },
     request::value_kinds::typed_contract,
 };
-
-/// The work of runs may exceed `quota_bytes` by this part, since only a run that has ended can free its space.
-const RUN_MARGIN_PARTS: u64 = 10;
 
 /// The commands of one proposal, and those that it has passed.
 #[derive(Default)]
@@ -267,7 +264,7 @@ impl Group {
                 .or(own_key.as_ref())
                 .map(|key| self.idempotency.terms(context, self, key, !batch.counts_time)),
             seen: self.positions_to_log(context, &request.options.session, &batch.seen),
-            quota_bytes: self.quota_bytes(context).map(|quota| quota_for(request, command, quota)),
+            quota_bytes: self.quota_bytes(context),
             limits: context.entry_limits(self.id(), command),
             sees_paged_values: command.inners().filter_map(Command::txn).any(Txn::may_read_paged_values),
             early: early_acks::early(context, request).filter(|_| {
@@ -291,20 +288,6 @@ impl Group {
                 .filter(|_| !batch.is_marked && !matches!(command, Command::Stream(_))),
         }
     }
-}
-
-/// The shard's quota for a command. Starts and signals of runs get no margin, and neither do the transactions of jobs.
-fn quota_for(request: &Request, command: &Command, quota_bytes: u64) -> u64 {
-    fn writes_run(txn: &Txn) -> bool {
-        txn.then.iter().any(|op| match op {
-            TxnOp::Put { key, .. } => key.starts_with(&RUN_KEY_PREFIX),
-            TxnOp::Txn(nested) => writes_run(nested),
-            _ => false,
-        })
-    }
-    let has_margin =
-        request.options.consumes && command.inners().all(|own| own.txn().is_some_and(writes_run));
-    quota_bytes.saturating_add(if has_margin { quota_bytes / RUN_MARGIN_PARTS } else { 0 })
 }
 
 /// The keyspace's shards and hash, for a command that depends on them.
