@@ -1,7 +1,7 @@
 //! Baseline for the cost of gRPC: a server that responds to every put and range immediately, without a store.
 //!
 //! `cargo run --release -p etcd-rpc --example floor -- 127.0.0.1:2379`, and in a second terminal `quorate bench
-//! --target etcd --endpoints 127.0.0.1:2379 --server-pid PID`. See docs/internals/figures.md.
+//! --target etcd --endpoints 127.0.0.1:2379 --server-pid PID`.
 
 use std::{convert::Infallible, future::ready, net::SocketAddr};
 
