@@ -81,7 +81,7 @@ def unseen_values(tab: Tab, cluster: Cluster, keyspace: str, refusal: str) -> No
     key.put("second")
     confirm(tab, "Delete", key.name)
     expect(form.get_by_role("alert")).to_contain_text(refusal)
-    key.open("Edit").get_by_role("textbox").fill("mine")
+    key.open("Edit").get_by_role("textbox", name="Value").fill("mine")
     key.put("third")
     press(tab, "Write")
     expect(form.get_by_role("alert")).to_contain_text(refusal)
@@ -132,7 +132,7 @@ def leaderless_expiries(tab: Tab, cluster: Cluster) -> None:
         key.operate({"set": {"value": "ann"}}, {"expire": {"ttl_ms": TTL_MS}})
         form = key.open("Edit")
         expect(tab.page.get_by_role("definition").filter(has_text="in ")).to_contain_text("min")
-        form.get_by_role("textbox").fill("bob")
+        form.get_by_role("textbox", name="Value").fill("bob")
         tab.review(f"edit-{keyspace}")
         key.operate({"expire": {"ttl_ms": 2 * TTL_MS}})
         before = key.expires_ms()
@@ -140,7 +140,7 @@ def leaderless_expiries(tab: Tab, cluster: Cluster) -> None:
         expect(form).to_have_count(0)
         after = key.expires_ms()
         assert before and after and abs(after - before) < DRIFT_MS, (keyspace, before, after)
-        key.open("Edit").get_by_role("textbox").fill("cay")
+        key.open("Edit").get_by_role("textbox", name="Value").fill("cay")
         run_shown_command(tab, cluster)
         assert key.expires_ms(), "the shown command drops the expiry"
         key.open("Edit").get_by_label("Keep the expiry").uncheck()
@@ -188,9 +188,9 @@ def repeated_keys(tab: Tab, cluster: Cluster) -> None:
     key.put("first")
     form = key.open("Edit")
     form.get_by_label("Only if").uncheck()
-    form.get_by_role("textbox").fill("typo")
+    form.get_by_role("textbox", name="Value").fill("typo")
     tab.lose_response(form.get_by_role("button", name="Write"), "PUT")
-    form.get_by_role("textbox").fill("corrected")
+    form.get_by_role("textbox", name="Value").fill("corrected")
     submit_twice(tab, "Write", "PUT")
     assert key.get() == "corrected", "other input is another change"
 

@@ -80,7 +80,7 @@ def change(tab: Tab, cluster: Cluster) -> None:
     """Writes with conditions, watches, reads old revisions and deletes."""
     page, form = tab.page, tab.page.get_by_role("dialog")
     tab.go("keys", key="config")
-    press(tab, "Watch")
+    press(tab, "Watch the prefix")
     expect(page.locator(".card", has_text="Live changes").locator(".receipt")).to_be_visible()
     press(tab, "Edit")
     cluster.admin("PUT", key_path("config"), b"theirs")
@@ -109,6 +109,8 @@ def change(tab: Tab, cluster: Cluster) -> None:
     with tab.expecting(404):
         page.keyboard.press("Enter")
         expect(page.get_by_text("The key does not exist")).to_be_visible()
+        tab.go("keys")
+        expect(page.get_by_text("No key is selected")).to_be_visible()
     expect(entry(tab, "config")).to_have_count(0)
 
 
@@ -178,7 +180,7 @@ def expiries(tab: Tab, cluster: Cluster) -> None:
         expect(tab.page.get_by_text(", with lease 7")).to_be_visible()
         tab.page.get_by_role("button", name="Edit", exact=True).click()
         form = tab.page.get_by_role("dialog")
-        form.get_by_role("textbox").fill(value)
+        form.get_by_role("textbox", name="Value").fill(value)
         form.get_by_label("Keep the expiry").set_checked(keeps)
         form.get_by_role("button", name="Write").click()
         expect(form).to_have_count(0)
@@ -195,9 +197,9 @@ def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str
         browse(tab, cluster)
         change(tab, cluster)
         # The read of a Redis-only key is refused, and the page then shows the notice of a list.
-        with tab.expecting(400):
-            redis_types(tab, cluster)
-            redis_pages(tab, cluster)
+        tab.allow(400)
+        redis_types(tab, cluster)
+        redis_pages(tab, cluster)
         expiries(tab, cluster)
         binary(tab, cluster)
         with tab.expecting(offline=True):
@@ -208,12 +210,11 @@ def keys(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str
     return "keys are listed, read, written, watched and deleted"
 
 
-def edit_and_watch(tab: Tab, cluster: Cluster, keyspace: str) -> None:
+def edit_and_follow(tab: Tab, cluster: Cluster, keyspace: str) -> None:
     write(tab, "New key", Key="a", Value="first")
     expect(value(tab)).to_contain_text("first")
     write(tab, "Edit", Value="second")
     expect(value(tab)).to_contain_text("second")
-    press(tab, "Watch")
     cluster.admin("PUT", key_path("a", keyspace), b"third")
     expect(value(tab)).to_contain_text("third")
 
@@ -262,7 +263,7 @@ def kinds_of_keyspaces(options: argparse.Namespace, scratch: str, _dice: random.
                 write(tab, "New key", Key="k", **inputs)
                 expect(page.locator(".stat, table").first).to_contain_text(shown)
             else:
-                edit_and_watch(tab, cluster, keyspace)
+                edit_and_follow(tab, cluster, keyspace)
             if keyspace == "siblings":
                 merge_siblings(tab, cluster)
 

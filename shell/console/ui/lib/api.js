@@ -174,7 +174,7 @@ export const get = async (target, query, signal) => (await request('GET', target
  * Reads server-sent events until the stream ends. `EventSource` cannot send a credential.
  * @param {string} target @param {Options} options @param {Listener} listener
  */
-export async function events(target, options, listener) {
+async function events(target, options, listener) {
   const done = new AbortController();
   const signal = AbortSignal.any([options.signal ?? pageSignal(), done.signal]);
   let timer = 0;

@@ -4,8 +4,7 @@ import { get, path } from '../lib/api.js';
 import { h, render } from '../lib/dom.js';
 import { receiptView } from '../lib/explain.js';
 import { go, href } from '../lib/router.js';
-import { button, card, header, keyspacePicker, notice, select } from '../lib/ui.js';
-import { toBase64 } from '../lib/value.js';
+import { button, card, header, keyspacePicker, notice, reveal, select } from '../lib/ui.js';
 import { READ_LEVELS } from './keyspaces/contract.js';
 import { changesPanel } from './keys/changes.js';
 import { detailPanel } from './keys/detail.js';
@@ -32,6 +31,7 @@ export default async function show(page) {
     go('keys', store.params({ key, revision: null }));
     const dismiss = button('Dismiss', async () => render(result), { kind: 'quiet' });
     render(result, card(title, h('div.stack', tone, receiptView(receipt), commandLine), dismiss));
+    reveal(result);
     refresh();
   }
 
@@ -41,7 +41,7 @@ export default async function show(page) {
     tree.refresh();
     detail.refresh();
   };
-  const changes = changesPanel(store, refresh);
+  const changes = store.isRaft ? changesPanel(store, refresh) : null;
   const create = async () => onWritten(await writeKey(store, store.bytes('prefix'), null));
   actions.append(button('New key', create, { kind: 'primary', icon: 'plus' }));
 
@@ -53,6 +53,8 @@ export default async function show(page) {
     const onLevel = (/** @type {string} */ read) => go('keys', store.params({ read }));
     const onchange = (/** @type {Event} */ event) =>
       go('keys', store.params({ revision: /** @type {HTMLInputElement} */ (event.currentTarget).value }));
+    // Each shard has revisions of its own.
+    const past = contract.shards > 1 ? `The key is shown at revision ${revision}, and the list as it is now. ` : null;
     const newest = h('a', { href: href('keys', store.params({ revision: null })) }, 'Show the newest');
     render(
       toolbar,
@@ -63,22 +65,19 @@ export default async function show(page) {
           h('input', { type: 'number', min: 1, value: revision ?? '', placeholder: 'newest', onchange }),
         ),
       button('Refresh', async () => refresh(), { icon: 'refresh' }),
-      revision && notice('info', `Revision ${revision} is shown. `, newest),
+      revision && notice('info', past ?? `Revision ${revision} is shown. `, newest),
     );
   }
 
-  let folder = '';
   function onSelection() {
     if ((page.params.get('keyspace') ?? name) !== name) return page.reopen();
     showToolbar();
-    const shown = ['prefix', 'start', 'end'].map((id) => toBase64(store.bytes(id))).join();
-    if (folder && shown !== folder) changes.restart();
-    folder = shown;
+    changes?.follow();
     tree.follow();
     detail.follow();
   }
 
-  const right = h('div.stack', result, detail.element, changes.element);
+  const right = h('div.stack.beside', result, detail.element, changes?.element);
   page.root.append(toolbar, h('div.split', tree.element, right));
   page.onParams(onSelection);
   onSelection();

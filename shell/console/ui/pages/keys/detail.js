@@ -6,10 +6,11 @@ import { receiptView } from '../../lib/explain.js';
 import { count, duration, plural, time } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { tupleText } from '../../lib/tuple.js';
-import { button, card, empty, facts, live, notice, pager, stat, table } from '../../lib/ui.js';
+import { button, card, empty, facts, live, notice, pager, reveal, stat, table } from '../../lib/ui.js';
 import { fromBase64, printable, toBase64, toBytes, valueView } from '../../lib/value.js';
 import { contentOf, remainingMs } from './guard.js';
 import { collectionView } from './redis.js';
+import { REFRESH_MS } from './store.js';
 import { deleteKey, writeKey } from './write.js';
 
 /** @typedef {import('./store.js').Store} Store */
@@ -30,7 +31,7 @@ export function detailPanel(store, onWritten) {
   const identity = () => [toBase64(store.bytes('key')), store.level, store.revision].join();
   let shown = identity();
 
-  const refresh = live(store.page.signal, element, 0, async () => {
+  const refresh = live(store.page.signal, element, REFRESH_MS, async () => {
     const key = store.bytes('key');
     if (!key.length) return card(null, empty('No key is selected', 'Select a key to see its value and its receipt.'));
     const { level: read, revision } = store;
@@ -67,11 +68,12 @@ export function detailPanel(store, onWritten) {
     }
   });
 
-  function follow() {
+  async function follow() {
     if (shown === identity()) return;
     shown = identity();
     pages.reset();
-    refresh();
+    await refresh();
+    if (store.bytes('key').length) reveal(element);
   }
 
   return { element, follow, refresh };
@@ -130,7 +132,8 @@ async function expiryView(store, lease) {
       throw error;
     },
   );
-  return facts([['Expires', `${when}with lease ${lease}`]]);
+  const link = h('a', { href: href('locks', { keyspace: store.name, lease }) }, lease);
+  return facts([['Expires', [`${when}with lease `, link]]]);
 }
 
 /** The time to live of a leaderless key, which has no lease. @param {Store} store @param {Uint8Array} key */

@@ -2,6 +2,8 @@
 
 import { Problem } from '../../lib/api.js';
 import { h } from '../../lib/dom.js';
+import { milliseconds } from '../../lib/typed.js';
+import { field } from '../../lib/ui.js';
 import { toBase64 } from '../../lib/value.js';
 
 /** @typedef {import('./store.js').Store} Store */
@@ -67,31 +69,44 @@ export function conditionInput(store, current, merges = () => false) {
       const now = await readNewest(store, store.urlOf(store.isTyped ? 'values' : 'keys', key), current?.part);
       if ((now ? contentOf(now) : undefined) === current?.content) return;
       const reason = !current ? 'The key already exists' : now ? 'The key has changed' : 'The key no longer exists';
-      throw new Error(`${reason}, so nothing was sent. Cancel, and refresh the key to see its state.`);
+      throw new Error(`${reason}, so nothing was sent. Cancel to see its state.`);
     },
   };
 }
 
 /**
- * The choice to keep a key's expiry, for a write that would remove it.
+ * The expiry of a write that replaces the value: the key's current expiry, a new time, or a lease.
  * @param {Store} store @param {Current | null} current
  */
 export function expiryInput(store, current) {
   // The other operations on typed values keep the expiry by themselves.
-  const isRemoved = current !== null && ['register', 'siblings'].includes(store.kind);
-  const box = h('input', { type: 'checkbox', checked: isRemoved });
+  const isReplaced = ['register', 'siblings'].includes(store.kind);
+  const box = h('input', { type: 'checkbox', checked: isReplaced && current !== null });
+  const [time, lease] = [h('input', { autocomplete: 'off' }), h('input.mono', { autocomplete: 'off' })];
+  const isTyped = () => Boolean(time.value.trim() || lease.value.trim());
+  const keeps = () => box.checked && !isTyped();
+  const hasLeases = store.isRaft && !store.isTyped;
+  const fields = h(
+    'div.form',
+    { oninput: () => box.toggleAttribute('disabled', isTyped()) },
+    field('Expires in', time, 'Such as 90s, 2h or 7d.'),
+    hasLeases && field('Lease', lease, 'The key ends with this lease.'),
+  );
   let ttlMs = current?.ttlMs;
   return {
-    element: isRemoved && Boolean(current.lease ?? ttlMs) && h('label.check', box, 'Keep the expiry'),
+    element: isReplaced && [
+      Boolean(current?.lease ?? ttlMs) && h('label.check', box, 'Keep the expiry'),
+      (hasLeases || !store.hasConditions) && fields,
+    ],
     get lease() {
-      return box.checked ? current?.lease : undefined;
+      return keeps() ? current?.lease : lease.value.trim() || undefined;
     },
     get ttlMs() {
-      return box.checked ? ttlMs : undefined;
+      return keeps() ? ttlMs : time.value.trim() ? milliseconds.read(time.value) : undefined;
     },
     /** A leaderless write must set the time again, so it needs the time that remains now. @param {Uint8Array} key */
     async renew(key) {
-      if (!box.checked || store.hasConditions) return;
+      if (!keeps() || store.hasConditions) return;
       const now = await readNewest(store, store.urlOf('values', key), { part: 'expiry' });
       if (!now && ttlMs) {
         throw new Error('The key no longer exists, so nothing was sent. To create it, clear "Keep the expiry".');

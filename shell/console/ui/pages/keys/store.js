@@ -3,12 +3,15 @@
 import { cli } from '../../lib/action.js';
 import { path, request } from '../../lib/api.js';
 import { plainText, toPercent } from '../../lib/key.js';
-import { fromBase64, hex, toBase64, toBytes, toText } from '../../lib/value.js';
+import { fromBase64, hex, toBase64, toBytes } from '../../lib/value.js';
 
 /** @typedef {Record<string, string | Uint8Array | null>} Selection */
 
 /** Parameters of the URL that hold bytes. Bytes that are not text are in base64, under the name plus `64`. */
 const BINARY = ['key', 'prefix', 'start', 'end'];
+
+/** Time between two reads of the shown keys. A watch shows changes sooner. */
+export const REFRESH_MS = 5000;
 
 /** @param {Uint8Array} bytes */
 export const toHex = (bytes) => Array.from(bytes, hex).join(' ');
@@ -62,7 +65,6 @@ export class Store {
 
   /** @param {'keys' | 'values' | 'collections'} route @param {Uint8Array} key */
   urlOf(route, key) {
-    if (/^\.\.?$/.test(toText(key) ?? '')) throw new Error('Browsers cannot send this key. Use the command line.');
     return `${this.url}/${route}/${path`${key}`}`;
   }
 

@@ -2,13 +2,14 @@
 
 import { Problem, whoami } from '../../lib/api.js';
 import { h, icon, render } from '../../lib/dom.js';
-import { problemView, receiptView } from '../../lib/explain.js';
+import { receiptView } from '../../lib/explain.js';
 import { bytes } from '../../lib/format.js';
 import { keyInput } from '../../lib/key.js';
 import { go, href } from '../../lib/router.js';
 import { tupleText } from '../../lib/tuple.js';
-import { button, card, empty, live, pager } from '../../lib/ui.js';
+import { button, card, empty, live, notice, pager } from '../../lib/ui.js';
 import { fromBase64, printable, toBase64, toBytes } from '../../lib/value.js';
+import { REFRESH_MS } from './store.js';
 
 /** @typedef {import('./store.js').Store} Store */
 /** @typedef {{name: Uint8Array, isFolder: boolean, size?: number}} Entry */
@@ -19,6 +20,7 @@ const SLASH = 47;
 /** @param {Store} store */
 export function treePanel(store) {
   const [crumbs, listing] = [h('nav.row.mono', { 'aria-label': 'Folders' }), h('div.stack')];
+  const [bounds, granted] = [h('div'), h('div.stack')];
   const search = keyInput('Key or prefix');
   const open = async () => go('keys', store.params({ key: search.read() }));
   const filter = async () => go('keys', store.params({ prefix: search.read() }));
@@ -30,7 +32,8 @@ export function treePanel(store) {
     'keydown',
     (event) => event.key === 'Enter' && (buttons[0] || buttons[1] || null)?.click(),
   );
-  const element = card(null, h('div.stack', search.element, h('div.row', buttons, search.option), crumbs, listing));
+  const controls = [search.element, h('div.row', buttons, search.option)];
+  const element = card(null, h('div.stack', controls, crumbs, bounds, granted, listing));
   if (!store.hasListing) {
     listing.append(empty('Open a key by its name', 'A Paxos keyspace replicates each key alone, and has no listing.'));
     return { element, follow() {}, refresh() {} };
@@ -50,17 +53,19 @@ export function treePanel(store) {
   /** Draws the last page again, with the current selection. @type {(() => import('../../lib/dom.js').Child) | null} */
   let view = null;
 
-  const refresh = live(store.page.signal, listing, 0, async () => {
+  const refresh = live(store.page.signal, listing, REFRESH_MS, async () => {
     // Each page is a view of the present, which shows the user's own changes.
     const asked = { ...query(), delimiter: '/', limit: PAGE_ENTRIES, cursor: pages.cursor, snapshot: 'false' };
     view = null;
     try {
       const { data } = await store.send('GET', `${store.url}/keys`, { query: asked });
-      view = () => [entriesView(store, asked.prefix, data), pages.view(data.next), receiptView(data.receipt)];
+      const isPaged = Boolean(asked.cursor || data.next);
+      view = () => [entriesView(store, asked.prefix, data, isPaged), pages.view(data.next), receiptView(data.receipt)];
+      render(granted);
       return view();
     } catch (error) {
-      if (!(error instanceof Problem && error.code === 'PERMISSION_DENIED')) throw error;
-      return [await grantsView(store), problemView(error)];
+      if (error instanceof Problem && error.code === 'PERMISSION_DENIED') render(granted, await grantsView(store));
+      throw error;
     }
   });
 
@@ -77,6 +82,8 @@ export function treePanel(store) {
       h('a', { href: top }, store.name),
       ends.map((end, at) => [icon('right'), link(end, at)]),
     );
+    const range = rangeText(store.bytes('start'), store.bytes('end'));
+    render(bounds, range && notice('info', `The list has only the keys ${range}`));
     const before = shown;
     shown = identity();
     if (before !== shown) search.write(prefix);
@@ -89,14 +96,29 @@ export function treePanel(store) {
   return { element, follow, refresh };
 }
 
-/** @param {Store} store @param {Uint8Array} prefix @param {{folders?: any[], items: any[]}} page */
-function entriesView(store, prefix, { folders = [], items }) {
+/** The bounds of a range in words, or nothing if it has none. @param {Uint8Array} start @param {Uint8Array} end */
+const rangeText = (start, end) =>
+  [start.length && `from ${printable(start)}`, end.length && `before ${printable(end)}`].filter(Boolean).join(' and ');
+
+/** @param {Store} store @param {Uint8Array} prefix @param {boolean} isPaged */
+function emptyReason(store, prefix, isPaged) {
+  if (isPaged) return 'This page has no keys.';
+  const hasRange = store.bytes('start').length + store.bytes('end').length > 0;
+  if (prefix.length) return `No key${hasRange ? ' in this range' : ''} has this prefix.`;
+  return hasRange ? 'This range has no keys.' : 'The keyspace is empty.';
+}
+
+/**
+ * @param {Store} store @param {Uint8Array} prefix @param {{folders?: any[], items: any[]}} page
+ * @param {boolean} isPaged
+ */
+function entriesView(store, prefix, { folders = [], items }, isPaged) {
   /** @type {Entry[]} */
   const entries = [
     ...folders.map((folder) => ({ name: fromBase64(folder.prefix_base64), isFolder: true })),
     ...items.map((item) => ({ name: fromBase64(item.key_base64), isFolder: false, size: item.value_bytes })),
   ];
-  if (!entries.length) return empty('No keys', prefix.length ? 'No key has this prefix.' : 'The keyspace is empty.');
+  if (!entries.length) return empty('No keys', emptyReason(store, prefix, isPaged));
   const folderBytes = prefix.lastIndexOf(SLASH) + 1;
   const selected = toBase64(store.bytes('key'));
   const row = (/** @type {Entry} */ { name, isFolder, size }) => {
@@ -126,9 +148,9 @@ async function grantsView(store) {
   const link = (/** @type {Record<string, any>} */ grant) => {
     const [key, prefix, start, end] = ['name', 'prefix', 'start', 'end'].map((id) => toBytes(grant[id] ?? ''));
     const isKey = key.length > 0;
-    const text = isKey || prefix.length ? printable(isKey ? key : prefix) : `${printable(start)} … ${printable(end)}`;
+    const text = isKey || prefix.length ? printable(isKey ? key : prefix) : rangeText(start, end);
     const target = href('keys', store.params(isKey ? { key } : { prefix, start, end }));
     return h('li', h('a', { href: target }, icon(isKey ? 'key' : 'folder'), h('span.mono.clip', text)));
   };
-  return readable.length > 0 && [h('p', 'You may read these keys:'), h('ul.menu', readable.slice(0, 50).map(link))];
+  return readable.length > 0 && [h('p', 'You may read these keys:'), h('ul.menu', readable.map(link))];
 }

@@ -2,7 +2,9 @@
 
 import { confirmName, dialog } from '../../lib/dialog.js';
 import { h, render } from '../../lib/dom.js';
+import { parseCount } from '../../lib/format.js';
 import { keyInput, plainText, toPercent } from '../../lib/key.js';
+import { milliseconds } from '../../lib/typed.js';
 import { field, notice, select } from '../../lib/ui.js';
 import { printable, toBytes, toText } from '../../lib/value.js';
 import { conditionInput, expiryInput } from './guard.js';
@@ -21,8 +23,12 @@ import { toHex } from './store.js';
 /** Longest value that is shown inside a command. */
 const COMMAND_VALUE_BYTES_MAX = 200;
 
-/** Operations by kind: title, subcommand of `quorate value`, inputs, and the operation for the inputs' texts.
- * @type {Record<string, [string, string, string[], (texts: string[], context?: string) => object][]>} */
+/**
+ * A title, the subcommand of `quorate value`, the inputs, and the operation for the inputs' texts.
+ * @typedef {[string, string, string[], (texts: string[], context?: string) => object]} Operation
+ */
+
+/** @type {Record<string, Operation[]>} */
 const OPERATIONS = {
   counter: [
     ['Add', 'incr', ['Amount'], ([by]) => ({ increment: { by: toNumber(by, Number.isSafeInteger) } })],
@@ -38,18 +44,32 @@ const OPERATIONS = {
   ],
   sorted_set: [
     ['Set a score', 'zadd', ['Member', 'Score'], ([member, score]) => ({ score: { member, score: toNumber(score) } })],
+    [
+      'Add to a score',
+      'zincr',
+      ['Member', 'Amount'],
+      ([member, by]) => ({ increment_score: { member, by: toNumber(by) } }),
+    ],
     ['Remove a member', 'remove', ['Member'], (members) => ({ remove: { members } })],
   ],
   siblings: [['Replace the values shown', 'set', ['Value'], ([value], context) => ({ set: { value, context } })]],
 };
 
+/** The further operations on an existing key of a leaderless keyspace. @type {Operation[]} */
+const EXPIRY_OPERATIONS = [
+  ['Set the expiry', 'expire', ['Expires in'], ([time]) => ({ expire: { ttl_ms: milliseconds.read(time) } })],
+  ['Remove the expiry', 'persist', [], () => ({ persist: {} })],
+];
+
 /** The subcommands that keep the changes of other clients. */
-const MERGING = ['incr', 'add', 'remove', 'set'];
+const MERGING = ['incr', 'add', 'remove', 'set', 'zincr'];
 
 /** @param {string} text */
 function toNumber(text, isValid = Number.isFinite) {
-  if (!text.trim() || !isValid(Number(text))) throw new Error(`"${text}" is not a valid number for this operation.`);
-  return Number(text);
+  const [, sign, whole = '', rest] = /^(-?)([\d,]+)((?:\.\d+)?(?:e[+-]?\d+)?)$/i.exec(text.trim()) ?? [];
+  const number = Number(`${sign}${parseCount(whole)}${rest}`);
+  if (!isValid(number)) throw new Error(`"${text}" is not a valid number for this operation.`);
+  return number;
 }
 
 /** @param {Uint8Array} old @returns {Editor} */
@@ -75,9 +95,14 @@ function plainEditor(old) {
   return { element: [field('Value', area), h('label.check', isHex, 'Bytes in hex')], merges: () => false, read };
 }
 
-/** @param {string} kind @param {string | undefined} context @returns {Editor} */
-function typedEditor(kind, context) {
-  const operations = OPERATIONS[kind];
+/** @param {Store} store @param {Current | null} current @returns {Editor} */
+function typedEditor({ kind, hasConditions }, current) {
+  const context = current?.context;
+  // A write of siblings has a field for its expiry.
+  const operations = [
+    ...OPERATIONS[kind],
+    ...(current && !hasConditions && kind !== 'siblings' ? EXPIRY_OPERATIONS : []),
+  ];
   const inputs = h('div.stack');
   let chosen = operations[0];
   const choose = (/** @type {string} */ title) => {
@@ -86,8 +111,11 @@ function typedEditor(kind, context) {
   };
   choose(chosen[0]);
   const read = (/** @type {number | undefined} */ ttlMs) => {
-    const words = [...inputs.querySelectorAll('input')].map((input) => input.value);
-    const json = { operations: [chosen[3](words, context), ...(ttlMs ? [{ expire: { ttl_ms: ttlMs } }] : [])] };
+    const texts = [...inputs.querySelectorAll('input')].map((input) => input.value);
+    const words = texts.map((text, at) =>
+      ['Amount', 'Score'].includes(chosen[2][at]) ? String(toNumber(text)) : text,
+    );
+    const json = { operations: [chosen[3](texts, context), ...(ttlMs ? [{ expire: { ttl_ms: ttlMs } }] : [])] };
     return { verb: ['value', chosen[1]], words, flags: { context }, content: { json } };
   };
   const titles = operations.map(([title]) => title);
@@ -96,16 +124,28 @@ function typedEditor(kind, context) {
 }
 
 /**
+ * The reason why a change had no effect, if it had none.
+ * @param {{existed?: boolean, answers?: Record<string, unknown>[]}} response @param {string} [verb]
+ */
+function idleReason({ existed, answers: [answer] = [] }, verb) {
+  if (existed === false || (verb === 'expire' && answer?.existed === false)) return 'the key did not exist';
+  if (verb === 'persist' && answer?.existed === false) return 'the key had no expiry';
+  if (answer?.added === 0) return 'the set already had the member';
+  return answer?.removed === 0 && `the value had no such ${verb === 'remove-field' ? 'field' : 'member'}`;
+}
+
+/**
  * @param {string} done @param {Uint8Array} key @param {{status: number, data: any, receipt: any}} response
- * @param {Child} commandLine
+ * @param {Child} commandLine @param {string} [verb] The subcommand of `quorate value`.
  * @returns {Written}
  */
-function written(done, key, { status, data, receipt }, commandLine) {
+function written(done, key, { status, data, receipt }, commandLine, verb) {
   const isPending = status === 202;
   const warning = data.provisional
     ? `The write ${data.provisional.id} is provisional: the leader may still refuse it`
     : 'The write is not committed yet, and a failover may lose it';
-  const title = `${isPending ? 'Accepted a change of' : done} ${printable(key, 60)}`;
+  const [name, reason] = [printable(key, 60), !isPending && idleReason(data, verb)];
+  const title = reason ? `${name} is unchanged: ${reason}` : `${isPending ? 'Accepted a change of' : done} ${name}`;
   return { title, tone: isPending && notice('warn', warning), key, receipt, commandLine };
 }
 
@@ -135,7 +175,7 @@ function withCommand(parts, commandOf) {
 export function writeKey(store, start, current) {
   const name = keyInput('Key');
   name.write(start);
-  const editor = store.isTyped ? typedEditor(store.kind, current?.context) : plainEditor(current?.bytes ?? toBytes(''));
+  const editor = store.isTyped ? typedEditor(store, current) : plainEditor(current?.bytes ?? toBytes(''));
   const condition = conditionInput(store, current, editor.merges);
   const expiry = expiryInput(store, current);
   const commandOf = () => {
@@ -154,10 +194,10 @@ export function writeKey(store, start, current) {
       const [method, url] = store.isTyped ? ['POST', store.urlOf('values', key)] : ['PUT', store.urlOf('keys', key)];
       await condition.check(key);
       await expiry.renew(key);
-      const { content } = editor.read(expiry.ttlMs);
+      const { content, verb } = editor.read(expiry.ttlMs);
       const options = { ...content, headers: condition.headers(), query: { ...content.query, lease: expiry.lease } };
       const line = commandOf();
-      return written('Wrote', key, await store.change(once, method, url, options), line);
+      return written('Wrote', key, await store.change(once, method, url, options), line, verb[1]);
     },
   });
 }
