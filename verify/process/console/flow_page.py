@@ -190,7 +190,7 @@ def check_limits(tab: Tab, cluster: Cluster) -> None:
 
     press(main, "Change limits")
     tab.review("flow-limits")
-    for typed, problem in ("1", "Nothing has changed"), ("1,001", "not a whole number"), ("0", "INVALID_ARGUMENT"):
+    for typed, problem in ("1", "Nothing has changed"), ("1,01", "not a whole number"), ("0", "INVALID_ARGUMENT"):
         running.fill(typed)
         with tab.expecting(400):
             confirm(tab, "Save")

@@ -183,6 +183,27 @@ def check_losses(tab: Tab, cluster: Cluster) -> None:
     expect(tab.page.get_by_text("Retention has removed 2 unfinished jobs")).to_be_visible()
 
 
+def check_dead_letters(tab: Tab, cluster: Cluster) -> None:
+    """Dead jobs are cancelled alone and together."""
+    stream, toasts = f"{BASE}/streams/faxes", tab.page.locator("#toasts")
+    cluster.admin("PUT", stream, {"dead_letter": "failed"})
+    cluster.admin("POST", f"{stream}/records/batch", {"records": [{"value": "fax"}] * 3})
+    jobs = cluster.admin("POST", f"{GROUP}/work", {"streams": ["faxes"], "max": 3})["jobs"]
+    names = [{field: job[field] for field in ("stream", "partition", "offset", "token")} for job in jobs]
+    cluster.admin("POST", f"{GROUP}/work", {"results": [name | {"action": "reject"} for name in names]})
+    tab.go("streams", keyspace="default", group=HTML, stream="faxes", state="dead")
+    rows = tab.page.get_by_role("table", name="Jobs").locator("tbody tr")
+    expect(rows).to_have_count(3)
+    rows.first.get_by_role("button", name="Cancel").click()
+    confirm(tab, "Cancel the job", "0:0")
+    expect(toasts).to_contain_text("Cancelled job 0:0")
+    expect(tab.page.get_by_role("button", name="Dead 2")).to_be_visible()
+    tab.page.get_by_role("button", name="Cancel all").click()
+    confirm(tab, "Cancel all", "faxes")
+    expect(toasts).to_contain_text("Cancelled 2 dead jobs")
+    assert queue(cluster, "faxes")["dead"] == 0
+
+
 def jobs(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
     with (
         with_users(options.binary, scratch, enforced=False) as cluster,
@@ -192,6 +213,7 @@ def jobs(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str
         check_lists(tab)
         check_actions(tab, cluster)
         check_losses(tab, cluster)
+        check_dead_letters(tab, cluster)
     return "a queue's counts and lists are shown, and jobs are run, cancelled and returned, also by the shown commands"
 
 

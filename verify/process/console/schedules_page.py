@@ -60,13 +60,63 @@ def check_lists(tab: Tab, assigned: str) -> None:
     expect(records.first.get_by_role("cell")).to_contain_text([assigned, "in 3 days", "0", "none", "first"])
     expect(records.nth(1).get_by_role("cell")).to_contain_text([f"0/{HTML}", HTML, f"mail 0 {HTML}"])
     expect(schedules.first.get_by_role("cell")).to_contain_text([DIGEST, f"{RARE} in Europe/Berlin", f"digest {HTML}"])
-    expect(schedules.last).to_contain_text("every 366 d")
+    expect(schedules.last).to_contain_text("every 366d")
     tab.review("delayed")
     card = page.locator(".card", has=page.get_by_role("heading", name="Delayed records"))
     card.get_by_role("button", name="Next").click()
     expect(records).to_have_count(NAMED + 1 - 10)
     card.get_by_role("button", name="Previous").click()
     expect(records).to_have_count(10)
+
+
+def check_search(tab: Tab, cluster: Cluster) -> None:
+    """A record of the second page is found by its name, opened and moved."""
+    page, dialog, records = tab.page, tab.page.get_by_role("dialog"), rows_of(tab, "Delayed records")
+    name = f"{NAMED - 1}/{HTML}"
+
+    def find(text: str) -> None:
+        page.get_by_label("Name or ID of a record").fill(text)
+        page.keyboard.press("Enter")
+
+    find("absent")
+    expect(page.get_by_text("No delayed records with the name absent")).to_be_visible()
+    find(name)
+    expect(records).to_have_count(1)
+    records.get_by_role("button", name=name).click()
+    expect(dialog.locator("pre")).to_have_text(f"mail {NAMED - 1} {HTML}")
+    run_shown_command(tab, cluster)
+    tab.review("delayed-record")
+    page.keyboard.press("Escape")
+    records.get_by_role("button", name="Move").click()
+    dialog.get_by_label("Due").fill("9d")
+    confirm(tab, "Move")
+    is_done(tab, f"Moved record {name}")
+    expect(records).to_contain_text("in 9 days")
+    find("")
+    expect(records).to_have_count(10)
+
+
+def check_new_items(tab: Tab, cluster: Cluster) -> None:
+    page, dialog = tab.page, tab.page.get_by_role("dialog")
+    page.get_by_role("button", name="Append", exact=True).click()
+    dialog.get_by_label("Value").fill("reminder")
+    dialog.get_by_label("Due").fill("2d")
+    dialog.get_by_role("textbox", name=re.compile("^Name")).fill("ann")
+    run_shown_command(tab, cluster)
+    confirm(tab, "Append")
+    is_done(tab, "Replaced the delayed record ann")
+    expect(rows_of(tab, "Delayed records").first.get_by_role("cell")).to_contain_text(["ann", "in 48 h", "reminder"])
+
+    page.get_by_role("button", name="New schedule").click()
+    dialog.get_by_role("textbox", name=re.compile("^Name")).fill("leap")
+    dialog.get_by_label("Times").fill(RARE)
+    dialog.get_by_label("Value").fill("party")
+    run_shown_command(tab, cluster)
+    confirm(tab, "Save")
+    is_done(tab, "Replaced schedule leap")
+    rows_of(tab, "Schedules").get_by_role("button", name="leap").click()
+    expect(dialog).to_contain_text(f"{RARE} in UTC")
+    expect(dialog.locator("pre")).to_have_text("party")
 
 
 def check_delayed(tab: Tab, cluster: Cluster, assigned: str) -> None:
@@ -123,9 +173,11 @@ def schedules(options: argparse.Namespace, scratch: str, _dice: random.Random) -
     with with_users(options.binary, scratch, enforced=False) as cluster, console_of(options, cluster) as tab:
         assigned = fill(cluster)
         check_lists(tab, assigned)
+        check_search(tab, cluster)
         check_delayed(tab, cluster, assigned)
         check_schedules(tab, cluster)
-    return "delayed records and schedules are counted, listed and changed, also by the shown commands"
+        check_new_items(tab, cluster)
+    return "delayed records and schedules are listed, found, stored and changed, also by the shown commands"
 
 
 def schedules_denied(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:

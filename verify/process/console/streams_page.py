@@ -9,8 +9,10 @@ from urllib.parse import quote
 from playwright.sync_api import expect
 
 import harness
-from browser import HTML, console_of
+from browser import HTML, Tab, console_of
 from fixture import with_users
+from harness.cluster import Cluster
+from jobs_page import confirm, run_shown_command
 
 BASE = "/v1/keyspaces/default"
 GROUP = f"{BASE}/groups/{quote(HTML, safe='')}"
@@ -61,7 +63,7 @@ def streams(options: argparse.Namespace, scratch: str, _dice: random.Random) -> 
         dialog.get_by_role("button", name="Close").click()
 
         page.get_by_role("button", name="Append").click()
-        dialog.get_by_label("Value").fill(f"-it's {HTML}")
+        dialog.get_by_role("textbox", name="Value", exact=True).fill(f"-it's {HTML}")
         command = shlex.split(dialog.locator(".command code").inner_text())
         dialog.get_by_role("button", name="Append").click()
         expect(records.get_by_text(f"-it's {HTML}")).to_have_count(1)
@@ -147,4 +149,109 @@ def sizes(options: argparse.Namespace, scratch: str, dice: random.Random) -> str
     return "a keyspace's size follows its streams, before and after a checkpoint"
 
 
-PARTS: dict[str, harness.Part] = {"streams": streams, "wide-streams": wide_streams, "stream-sizes": sizes}
+def check_large_records(tab: Tab, cluster: Cluster) -> None:
+    """Older and Newer pass every record, although a response has only a few of them."""
+    cluster.admin("PUT", f"{BASE}/streams/photos", {})
+    for _ in range(30):
+        cluster.admin("POST", f"{BASE}/streams/photos/records", b"x" * 150_000)
+    tab.go("streams", keyspace="default", stream="photos")
+    offsets = tab.page.get_by_role("table", name="Records").locator("td:first-child")
+    for turn, first in (None, 18), ("Older", 6), ("Older", 0), ("Newer", 12):
+        if turn:
+            tab.page.get_by_role("button", name=turn).click()
+        expect(offsets).to_have_text([str(offset) for offset in reversed(range(first, first + 12))])
+
+
+def check_positions(tab: Tab, cluster: Cluster) -> None:
+    """An offset is typed as the table shows it, and no other text passes as a date."""
+    cluster.admin("PUT", f"{BASE}/streams/orders", {})
+    for _ in range(6):
+        cluster.admin("POST", f"{BASE}/streams/orders/records/batch", {"records": [{"value": "order"}] * 200})
+    tab.go("streams", keyspace="default", stream="orders")
+    seek = tab.page.get_by_label("Records: offset or time")
+    oldest = tab.page.get_by_role("table", name="Records").locator("td:first-child").last
+    for text, shown in ("1,001", "1,001"), ("1,01", None), ("2020-02-30", None), ("2020-02-29 14:00", "0"):
+        seek.fill(text)
+        seek.press("Enter")
+        assert seek.evaluate("input => input.validity.valid") == (shown is not None), text
+        if shown:
+            expect(oldest).to_have_text(shown)
+
+
+def check_removed(tab: Tab, cluster: Cluster) -> None:
+    """A dry run counts only the records that the stream still has."""
+    page, dialog = tab.page, tab.page.get_by_role("dialog")
+    cluster.admin("PUT", f"{GROUP}/offsets", {"offsets": [{"stream": "orders", "partition": 0, "next": 10}]})
+    page.get_by_role("button", name="Trim").click()
+    dialog.get_by_label("First offset to keep").fill("1,100")
+    confirm(tab, "Trim", "orders")
+    expect(page.locator("#toasts")).to_contain_text("now starts at offset 1,100")
+    tab.go("streams", keyspace="default", group=HTML)
+    page.get_by_role("button", name="Reset offsets").click()
+    dialog.get_by_label("Continue at").select_option("offset")
+    dialog.get_by_role("textbox", name="Offset").fill("1,001")
+    confirm(tab, "Dry run")
+    expect(dialog).to_contain_text("Offset 1001 was removed")
+    dialog.get_by_label("Continue at").select_option("latest")
+    confirm(tab, "Dry run")
+    expect(dialog).to_contain_text("would skip 100 offsets and process 0 offsets again")
+    expect(dialog).to_contain_text("no longer has 1,090 offsets")
+    page.keyboard.press("Escape")
+    with tab.expecting(404):
+        page.get_by_role("button", name="Delete the group").click()
+        confirm(tab, "Delete", HTML)
+        expect(page.get_by_text("No groups in default")).to_be_visible()
+
+
+def check_life(tab: Tab, cluster: Cluster) -> None:
+    """A stream is created, changed, protected and deleted."""
+    page, dialog, url = tab.page, tab.page.get_by_role("dialog"), f"{BASE}/streams/mail"
+    tab.go("streams", keyspace="default", stream="orders")
+    page.get_by_role("button", name="New stream").click()
+    dialog.get_by_role("textbox", name="Name", exact=True).fill("mail")
+    dialog.get_by_label("Partitions").fill("2")
+    dialog.get_by_label("Retention size").fill("2GiB")
+    tab.review("new-stream")
+    # The dialog finds the contract that its command has stored.
+    run_shown_command(tab, cluster)
+    confirm(tab, "Create")
+    expect(page.locator("#toasts")).to_contain_text("already exists with this contract")
+    expect(page.get_by_role("heading", name="mail")).to_be_visible()
+
+    page.get_by_role("button", name="Contract").click()
+    expect(dialog.get_by_label("Retention size")).to_have_value("2GiB")
+    dialog.get_by_label("Retention size").fill("")
+    dialog.get_by_label("Retention time").fill("36h")
+    expect(dialog).to_contain_text("--retention-s 36h --unset retention-bytes")
+    confirm(tab, "Save")
+    expect(page.get_by_text("Records are removed after 36 h.")).to_be_visible()
+    contract = cluster.admin("GET", url)["contract"]
+    assert (contract["partitions"], contract["retention_s"], contract["retention_bytes"]) == (2, 129_600, None)
+
+    page.get_by_role("button", name="Protection").click()
+    confirm(tab, "Protect")
+    expect(dialog).to_have_count(0)
+    assert cluster.http(cluster.root, "DELETE", url).status >= 400
+    page.get_by_role("button", name="Protection").click()
+    confirm(tab, "Lift the protection", "mail")
+    expect(dialog).to_have_count(0)
+    with tab.expecting(404):
+        page.get_by_role("button", name="Delete the stream").click()
+        confirm(tab, "Delete", "mail")
+        expect(page.get_by_role("heading", name="orders")).to_be_visible()
+    assert cluster.http(cluster.root, "GET", url).status == 404
+
+
+def management(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
+    with with_users(options.binary, scratch, enforced=False) as cluster, console_of(options, cluster) as tab:
+        for check in check_large_records, check_positions, check_removed, check_life:
+            check(tab, cluster)
+    return "pages omit no large record, offsets mean what was typed, and streams and groups are managed"
+
+
+PARTS: dict[str, harness.Part] = {
+    "streams": streams,
+    "wide-streams": wide_streams,
+    "stream-sizes": sizes,
+    "stream-management": management,
+}

@@ -5,11 +5,12 @@ import { getAll } from '../lib/batch.js';
 import { h } from '../lib/dom.js';
 import { compact, plural } from '../lib/format.js';
 import { go, href } from '../lib/router.js';
-import { card, empty, header, keyspacePicker, live, pager, tabs } from '../lib/ui.js';
+import { button, card, empty, header, keyspacePicker, live, pager, reveal, tabs } from '../lib/ui.js';
 import { lagOf, showGroup } from './streams/group.js';
 import { queueSummary } from './streams/queue.js';
 import { read } from './streams/reads.js';
 import { showStream } from './streams/stream.js';
+import { create } from './streams/stream-actions.js';
 
 const NAMES = 20;
 const TABS = { streams: 'Streams', groups: 'Consumer groups' };
@@ -39,7 +40,12 @@ export default async function show(page) {
   });
   const side = h('div.stack', find, list);
   page.root.append(
-    header('Streams', 'Ordered logs of records, and the consumer groups that process them.', picker),
+    header(
+      'Streams',
+      'Ordered logs of records, and the consumer groups that process them.',
+      picker,
+      button('New stream', () => create(keyspace), { icon: 'plus' }),
+    ),
     tabs(Object.entries(TABS), `${kind}s`, (tab) => go('streams', { keyspace, tab })),
     h('div.split.index', side, detail),
   );
@@ -99,6 +105,7 @@ export default async function show(page) {
               if (event.ctrlKey || event.metaKey) return;
               event.preventDefault();
               select(item.name);
+              reveal(detail);
               refresh();
             },
           },

@@ -1,12 +1,15 @@
-// A stream's delayed records, page by page, with the dialogs that append one now or cancel it.
+// A stream's delayed records, page by page, with the dialogs that show, move and cancel one.
 import { act, cli } from '../../lib/action.js';
 import { path, request } from '../../lib/api.js';
+import { dialog } from '../../lib/dialog.js';
 import { h } from '../../lib/dom.js';
 import { duration, plural, time } from '../../lib/format.js';
 import { button, card, empty, facts, live, pager, table } from '../../lib/ui.js';
 import { printable } from '../../lib/value.js';
+import { dueInput } from './append.js';
 import { read } from './reads.js';
-import { text } from './records.js';
+import { contentView, text } from './records.js';
+import { streamUrl } from './stream-actions.js';
 
 /** @typedef {import('./stream.js').Selection} Selection */
 /** @typedef {{partition: number, key_base64: string?, value_base64: string?, tag: string}} Content */
@@ -70,6 +73,67 @@ const moveToNow = (selection, record, after) =>
   });
 
 /** @param {Selection} selection @param {Delayed} record @param {() => unknown} after */
+function move(selection, record, after) {
+  const due = dueInput(time(record.deliver_at_ms));
+  return act({
+    title: `Move ${printable(record.id)}`,
+    action: 'Move',
+    body: [effectView('The record gets another time.', record), due.element],
+    command: () => cli('delayed move', { ...due.flags(), keyspace: selection.keyspace }, selection.name, record.id),
+    async run(once) {
+      await change(once, selection, 'PATCH', record, due.read());
+      return `Moved record ${printable(record.id)}.`;
+    },
+    after,
+  });
+}
+
+/** @param {Selection} selection @param {Delayed} record */
+const inspect = ({ keyspace, name }, record) =>
+  dialog({
+    title: `Delayed record ${printable(record.id)}`,
+    wide: true,
+    body: h(
+      'div.stack',
+      contentView(record, [
+        ['Due', dueText(record.deliver_at_ms)],
+        ['Partition', record.partition],
+      ]),
+      cli('delayed show', { keyspace }, name, record.id),
+    ),
+  });
+
+/**
+ * The items of a list of delayed records or schedules: a page, or the item with the name in the search field.
+ * @param {Selection} selection @param {'delayed' | 'schedules'} route @param {string} label
+ * @param {() => unknown} refresh
+ */
+export function searchable(selection, route, label, refresh) {
+  const pages = pager(refresh);
+  let sought = '';
+  const onchange = (/** @type {any} */ event) => {
+    sought = event.currentTarget.value;
+    refresh();
+  };
+  const [one, many] = route === 'delayed' ? ['record', 'records'] : ['schedule', 'schedules'];
+  const url = `${streamUrl(selection)}/${route}`;
+  return {
+    search: h('input', { type: 'search', placeholder: label, 'aria-label': label, onchange }),
+    /** @param {string} nouns @returns {Promise<{items: any[], none: Element, bar: Element?}>} */
+    async load(nouns) {
+      if (sought) {
+        const none = empty(`No ${nouns} with the name ${printable(sought)}`, 'Only a whole name is found.');
+        const item = (await read(url + path`/${sought}`, {}, selection.signal))[one];
+        return { items: item ? [item] : [], none, bar: null };
+      }
+      const page = await read(url, { after: pages.cursor, limit: PAGE_ROWS }, selection.signal);
+      const none = empty(`No ${nouns}${pages.cursor ? ' on this page' : ''}`);
+      return { items: page[many], none, bar: pages.view(page.next) };
+    },
+  };
+}
+
+/** @param {Selection} selection @param {Delayed} record @param {() => unknown} after */
 const cancel = (selection, record, after) =>
   act({
     title: `Cancel ${printable(record.id)}`,
@@ -86,25 +150,23 @@ const cancel = (selection, record, after) =>
 
 /** @param {Selection} selection @param {HTMLElement} root @param {() => unknown} changed */
 export function delayedView(selection, root, changed) {
-  const { signal, keyspace, name } = selection;
-  const pages = pager(() => refresh());
+  const list = searchable(selection, 'delayed', 'Name or ID of a record', () => refresh());
   const after = () => Promise.all([refresh(), changed()]);
   // The list needs more permissions than the counts, so its problem replaces only the list.
   const body = h('div');
-  root.append(card('Delayed records', body));
+  root.append(card('Delayed records', body, list.search));
 
   /** @param {Delayed} record */
   const actions = (record) =>
     h(
       'div.row.end.actions',
       button('Append now', () => moveToNow(selection, record, after)),
+      button('Move', () => move(selection, record, after)),
       button('Cancel', () => cancel(selection, record, after), { kind: 'danger' }),
     );
 
-  const refresh = live(signal, body, 3000, async () => {
-    const url = path`/v1/keyspaces/${keyspace}/streams/${name}/delayed`;
-    /** @type {{records: Delayed[], next: string?}} */
-    const { records, next } = await read(url, { after: pages.cursor, limit: PAGE_ROWS }, signal);
+  const refresh = live(selection.signal, body, 3000, async () => {
+    const { items, none, bar } = await list.load('delayed records');
     return [
       table(
         [
@@ -115,14 +177,15 @@ export function delayedView(selection, root, changed) {
           { title: 'Value', class: 'mono wrap', cell: (record) => text(record.value_base64) },
           { title: '', class: 'num', cell: actions },
         ],
-        records,
+        /** @type {Delayed[]} */ (items),
         {
           label: 'Delayed records',
           key: (record) => record.id,
-          empty: empty(`No delayed records${pages.cursor ? ' on this page' : ''}`),
+          onselect: (record) => inspect(selection, record),
+          empty: none,
         },
       ),
-      pages.view(next),
+      bar,
     ];
   });
 }

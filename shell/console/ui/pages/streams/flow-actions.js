@@ -1,5 +1,5 @@
 // The dialogs of flow control: change limits, pause and resume, and cancel a key's backlog.
-import { act, cli } from '../../lib/action.js';
+import { act, cli, noEffect } from '../../lib/action.js';
 import { path, request } from '../../lib/api.js';
 import { h, render } from '../../lib/dom.js';
 import { plural } from '../../lib/format.js';
@@ -131,7 +131,8 @@ function cancelBacklog(target, key) {
       for (;;) {
         const { data } = await request('POST', urlOf(target, 'keys/cancel'), { json });
         cancelled += data.cancelled;
-        if (!data.next) return cancelled ? `${summary()}.` : `The ${subject(target, key)} has no job to cancel.`;
+        if (!data.next)
+          return cancelled ? `${summary()}.` : noEffect(`the ${subject(target, key)} has no job to cancel`);
         json.after = data.next;
         render(progress, `${summary()} so far.`);
       }

@@ -1,6 +1,6 @@
-// The dialogs that mend a queue: run a job now, cancel it, and return dead jobs.
-import { act, cli } from '../../lib/action.js';
-import { path, request } from '../../lib/api.js';
+// The dialogs that mend a queue: run a job now, cancel it, and return or cancel dead jobs.
+import { act, cli, noEffect } from '../../lib/action.js';
+import { get, path, request } from '../../lib/api.js';
 import { h, render } from '../../lib/dom.js';
 import { plural } from '../../lib/format.js';
 import { facts } from '../../lib/ui.js';
@@ -98,7 +98,41 @@ export function returnAll(selection, stream, dead, after) {
         if (!response.more) break;
         render(progress, `${summary()} so far.`);
       }
-      return `${summary()}.`;
+      return returned ? `${summary()}.` : noEffect('the stream has no dead job');
+    },
+    after,
+  });
+}
+
+/**
+ * @param {Selection} selection @param {string} stream @param {number} dead The count of its dead jobs.
+ * @param {() => unknown} after
+ */
+export function cancelAll(selection, stream, dead, after) {
+  const { keyspace, name } = selection;
+  const progress = h('div.muted', { role: 'status' });
+  let cancelled = 0;
+  const summary = () => `Cancelled ${plural(cancelled, 'dead job')}`;
+  return act({
+    title: `Cancel the dead jobs of ${stream}`,
+    action: 'Cancel all',
+    name: stream,
+    body: [h('p', `${plural(dead, 'dead job')} will never run again in this group. Their records stay.`), progress],
+    command: () => cli('jobs cancel', { 'all-dead': true, keyspace }, name, stream),
+    async run() {
+      const url = path`/v1/keyspaces/${keyspace}/groups/${name}/jobs`;
+      let cursor;
+      // Further jobs can die meanwhile, so the confirmed count bounds the cancellations.
+      do {
+        /** @type {{jobs: Job[], next: string?}} */
+        const { jobs, next } = await get(url, { stream, state: 'dead', after: cursor, read: 'strong' });
+        for (const { partition, offset } of jobs.slice(0, dead - cancelled)) {
+          if ((await send(selection, 'cancel', { json: { stream, partition, offset } })).changed) cancelled += 1;
+          render(progress, `${summary()} so far.`);
+        }
+        cursor = next;
+      } while (cursor && cancelled < dead);
+      return cancelled ? `${summary()}.` : noEffect('the stream has no dead job');
     },
     after,
   });

@@ -7,7 +7,7 @@ import { ago, capital, compact, count, duration } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
 import { button, card, empty, live, pager, table, tabs } from '../../lib/ui.js';
 import { errorLines, printable } from '../../lib/value.js';
-import { cancelJob, jobName, returnAll, returnJob, runJob } from './job-actions.js';
+import { cancelAll, cancelJob, jobName, returnAll, returnJob, runJob } from './job-actions.js';
 import { read } from './reads.js';
 import { recordView, text } from './records.js';
 
@@ -88,8 +88,13 @@ export function jobsView(selection, root, queue, changed) {
           h(
             'div.row',
             h('span.grow.muted', MEANINGS[state], hasLetters && [' ', link(letters), ' has their dead letters.']),
-            state === 'dead' &&
+            state === 'dead' && [
               button('Return all', () => returnAll(selection, stream, queue.dead, after), { disabled: !queue.dead }),
+              button('Cancel all', () => cancelAll(selection, stream, queue.dead, after), {
+                disabled: !queue.dead,
+                kind: 'danger',
+              }),
+            ],
           ),
           body,
         ],

@@ -1,5 +1,7 @@
 // The limits of flow control as text, and the form that changes them.
 import { h } from '../../lib/dom.js';
+import { parseCount } from '../../lib/format.js';
+import { readCount } from '../../lib/typed.js';
 import { field, select } from '../../lib/ui.js';
 
 /** @typedef {{jobs: number, per_s: number}} Rate */
@@ -18,12 +20,6 @@ import { field, select } from '../../lib/ui.js';
 const PERIODS_S = { s: 1, m: 60, h: 3600, d: 86_400 };
 const SWITCH = ['on', 'off'];
 
-/** @param {string} text */
-function readNumber(text) {
-  if (!/^\d+$/.test(text)) throw new Error(`"${text}" is not a whole number. Type only digits.`);
-  return Number(text);
-}
-
 /** @param {string} text @returns {Rate} */
 function readRate(text) {
   const [, jobs, periods, unit] = /^(\d+)\/(\d*)([smhd])$/.exec(text) ?? [];
@@ -36,12 +32,12 @@ const readSwitch = (text) => text === 'on';
 
 /** @type {Record<Limit, {title: string, hint?: string, read: (text: string) => Value}>} */
 export const LIMITS = {
-  concurrency: { title: 'Running jobs of the queue', read: readNumber },
+  concurrency: { title: 'Running jobs of the queue', read: readCount },
   rate: { title: 'Rate of the queue', hint: 'Such as 10/s or 30/m. Retries count.', read: readRate },
-  key_concurrency: { title: 'Running jobs of a key', read: readNumber },
+  key_concurrency: { title: 'Running jobs of a key', read: readCount },
   key_rate: { title: 'Rate of a key', hint: 'Such as 10/s or 30/m. Retries count.', read: readRate },
   key_order: { title: 'Order within a key', hint: 'A retrying or dead job blocks its key.', read: readSwitch },
-  key_breaker: { title: 'Breaker of a key', hint: 'The failures in a row that stop the key.', read: readNumber },
+  key_breaker: { title: 'Breaker of a key', hint: 'The failures in a row that stop the key.', read: readCount },
   fair: { title: 'Fairness between keys', hint: 'The limits and pauses of keys need it.', read: readSwitch },
 };
 export const QUEUE_LIMITS = /** @type {Limit[]} */ (Object.keys(LIMITS));
@@ -81,7 +77,9 @@ export function limitsForm(current, inherited) {
   /** @param {{name: Limit, text: string}} change */
   function flag({ name, text }) {
     const option = name.replace('_', '-');
-    return LIMITS[name].read === readSwitch ? [readSwitch(text) ? option : `no-${option}`, true] : [option, text];
+    return LIMITS[name].read === readSwitch
+      ? [readSwitch(text) ? option : `no-${option}`, true]
+      : [option, parseCount(text) ?? text];
   }
 
   return {

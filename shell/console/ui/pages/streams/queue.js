@@ -3,8 +3,9 @@ import { path } from '../../lib/api.js';
 import { h, slot } from '../../lib/dom.js';
 import { capital, compact, count, duration, plural } from '../../lib/format.js';
 import { plot } from '../../lib/plot.js';
-import { badge, card, empty, live, manualLink, notice, pager, stat, table, tabs } from '../../lib/ui.js';
+import { badge, card, empty, live, manualLink, notice, pager, reveal, stat, table, tabs } from '../../lib/ui.js';
 import { flowView } from './flow.js';
+import { deleteButton } from './group-actions.js';
 import { jobsView, STATES } from './jobs.js';
 import { localNotice, read, unavailableNotice } from './reads.js';
 import { blockedSummary } from './reasons.js';
@@ -65,9 +66,10 @@ export function showQueue(selection, root) {
   let shown;
 
   /** @param {import('../../lib/router.js').Params} params */
-  function choose(params) {
+  async function choose(params) {
     page.set(params);
-    refresh();
+    await refresh();
+    if (shown) reveal(shown.root);
   }
 
   /** The chosen view of one stream. Its requests end when another view replaces it. @param {Queue} queue */
@@ -125,6 +127,7 @@ export function showQueue(selection, root) {
           ),
         ),
         badge('Shared group'),
+        deleteButton(selection),
       ),
       card('Streams', [
         table(

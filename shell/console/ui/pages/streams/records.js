@@ -3,12 +3,15 @@ import { cli } from '../../lib/action.js';
 import { path } from '../../lib/api.js';
 import { dialog } from '../../lib/dialog.js';
 import { h } from '../../lib/dom.js';
-import { count, time } from '../../lib/format.js';
+import { count, parseCount, time } from '../../lib/format.js';
+import { readTime } from '../../lib/typed.js';
 import { badge, button, card, empty, facts, live, table } from '../../lib/ui.js';
 import { fromBase64, printable, valueView } from '../../lib/value.js';
 import { read } from './reads.js';
+import { filled, WINDOW, windowBefore } from './window.js';
 
-const WINDOW = 12;
+/** Most headers that a dialog shows, and most characters of a key or a header. */
+const [HEADERS_MAX, FIELD_CHARACTERS_MAX] = [50, 1000];
 /** Number of partitions in one request of a search. */
 const SEARCH_PARTITIONS = 128;
 
@@ -17,13 +20,14 @@ async function firstFilled(url, signal) {
   for (let first = 0; ; first += SEARCH_PARTITIONS) {
     /** @type {{contract: any, partitions: {partition: number, start: number, stable: number}[]}} */
     const { contract, partitions } = await read(url, { first, limit: SEARCH_PARTITIONS }, signal, true);
-    const filled = partitions.find(({ start, stable }) => start < stable);
-    if (filled || first + SEARCH_PARTITIONS >= contract.partitions) return filled?.partition ?? null;
+    const found = partitions.find(({ start, stable }) => start < stable);
+    if (found || first + SEARCH_PARTITIONS >= contract.partitions) return found?.partition ?? null;
   }
 }
 
 /** @param {string | null} base64 */
-export const text = (base64) => (base64 === null ? h('span.muted', 'none') : printable(fromBase64(base64), 80));
+export const text = (base64, max = 80) =>
+  base64 === null ? h('span.muted', 'none') : printable(fromBase64(base64), max);
 
 /** The source of a dead letter. @param {any} record */
 function origin(record) {
@@ -37,18 +41,38 @@ function origin(record) {
   return `${of['quorate-stream']} ${of['quorate-partition']}:${of['quorate-offset']}, group ${of['quorate-group']}`;
 }
 
+/** The text of a position for the API; null stands for the end. @param {string} text */
+function readPosition(text) {
+  const digits = parseCount(text);
+  return digits ? Number(digits) : text.trim() ? `time:${readTime(text)}` : null;
+}
+
+/**
+ * The whole content of a record, a delayed record or a schedule.
+ * @param {any} record @param {Parameters<typeof facts>[0]} first Facts that precede those of the content.
+ */
+export function contentView({ key_base64, value_base64, headers }, first) {
+  const whole = (/** @type {string?} */ base64) => h('span.mono.wrap', text(base64, FIELD_CHARACTERS_MAX));
+  const rows = headers
+    .slice(0, HEADERS_MAX)
+    .map((/** @type {any} */ one) => [text(one.name_base64), whole(one.value_base64)]);
+  return [
+    facts([...first, ['Key', whole(key_base64)], ...rows]),
+    headers.length > HEADERS_MAX &&
+      h('p.muted.small', `These are the first ${HEADERS_MAX} of ${count(headers.length)} headers.`),
+    value_base64 === null ? 'The record is a tombstone.' : valueView(fromBase64(value_base64)),
+  ];
+}
+
 /**
  * A whole record, and the command that reads it.
- * @param {string} keyspace @param {string} name @param {any} record
- * @param {Parameters<typeof facts>[0]} [first] Facts that precede those of the record.
+ * @param {string} keyspace @param {string} name @param {any} record @param {Parameters<typeof facts>[0]} [first]
  */
 export function recordView(keyspace, name, record, first = []) {
-  const { partition, offset, timestamp_ms, key_base64, value_base64, headers } = record;
-  const rows = headers.slice(0, 50).map((/** @type {any} */ one) => [text(one.name_base64), text(one.value_base64)]);
+  const { partition, offset, timestamp_ms } = record;
   return h(
     'div.stack',
-    facts([...first, ['Time', timestamp_ms < 0 ? 'none' : time(timestamp_ms)], ['Key', text(key_base64)], ...rows]),
-    value_base64 === null ? 'The record is a tombstone.' : valueView(fromBase64(value_base64)),
+    contentView(record, [...first, ['Time', timestamp_ms < 0 ? 'none' : time(timestamp_ms)]]),
     cli('stream read', { partition, from: offset, limit: 1, keyspace }, name),
   );
 }
@@ -71,7 +95,8 @@ export function recordsView({ signal, keyspace, name }, root, title, partition, 
   const url = path`/v1/keyspaces/${keyspace}/streams/${name}`;
   /** The window's start; null while it follows the end. @type {number | string | null} */
   let from = null;
-  let [shownFor, shown] = ['', /** @type {any} */ (null)];
+  /** The records that were read, and the window that they belong to. */
+  let shown = { id: '', records: /** @type {any[]} */ ([]), next: 0 };
   const body = h('div');
   const number = h('input.short', {
     type: 'number',
@@ -83,10 +108,13 @@ export function recordsView({ signal, keyspace, name }, root, title, partition, 
     placeholder: 'Offset or time',
     'aria-label': `${title}: offset or time`,
     onchange() {
-      const [typed, ms] = [seek.value.trim(), Date.parse(seek.value)];
-      const isOffset = /^\d*$/.test(typed);
-      seek.setCustomValidity(isOffset || ms >= 0 ? '' : 'Enter an offset, or a time such as 2026-01-31 14:00.');
-      if (seek.reportValidity()) move(isOffset ? (typed ? Number(typed) : null) : `time:${ms}`);
+      try {
+        move(readPosition(seek.value));
+        seek.setCustomValidity('');
+      } catch {
+        seek.setCustomValidity('Enter an offset, or a time such as 2026-01-31 14:00.');
+        seek.reportValidity();
+      }
     },
   });
   root.append(card(title, body, h('label.row.small', 'Partition', number), seek));
@@ -107,9 +135,9 @@ export function recordsView({ signal, keyspace, name }, root, title, partition, 
 
   const refresh = live(signal, body, 1000, async () => {
     if (partition === null) {
-      const filled = await firstFilled(url, signal);
+      const found = await firstFilled(url, signal);
       // The user may have chosen a partition meanwhile.
-      partition ??= filled;
+      partition ??= found;
       if (partition === null) return empty('The stream has no records');
       number.value = String(partition);
     }
@@ -122,16 +150,13 @@ export function recordsView({ signal, keyspace, name }, root, title, partition, 
     if (!bounds) return empty('No such partition', `The last partition is ${contract.partitions - 1}.`);
     const { start, stable } = bounds;
     const first = typeof wanted === 'string' ? wanted : Math.min(stable, Math.max(start, wanted ?? stable - WINDOW));
-    const state = [id, asked, first, wanted === null && stable].join();
-    if (state !== shownFor) {
-      /** @param {number | string} at */
-      const load = (at) => read(`${url}/records`, { partition: asked, from: at, max: WINDOW }, signal);
-      shown = await load(first);
-      // Large records fill a page early.
-      if (wanted === null && shown.next < stable) shown = await load(stable - Math.max(1, shown.records.length));
-      shownFor = state;
-    }
-    /** @type {{records: any[], next: number}} */
+    /** @type {import('./window.js').Fetch} */
+    const fetch = (at, max) => read(`${url}/records`, { partition: asked, from: at, max }, signal);
+    // Records that the window still has are not read again.
+    const [windowId, least] = [[id, asked, wanted].join(), typeof first === 'number' ? first : start];
+    const kept = { records: shown.records.filter(({ offset }) => offset >= least), next: Math.max(shown.next, least) };
+    const known = shown.id === windowId ? kept : { records: [], next: first };
+    shown = { id: windowId, ...(await filled(fetch, known, stable)) };
     const { records, next } = shown;
     const oldest = typeof first === 'number' && wanted !== null ? first : Number(records[0]?.offset ?? next);
     return [
@@ -155,7 +180,7 @@ export function recordsView({ signal, keyspace, name }, root, title, partition, 
         'div.pager',
         wanted === null ? badge('Live', 'ok') : badge('Paused'),
         h('span.grow.muted.small', start < stable && `Offsets ${count(start)} to ${count(stable - 1)}`),
-        button('Older', () => move(Math.max(start, oldest - WINDOW)), { disabled: oldest <= start }),
+        button('Older', async () => move(await windowBefore(fetch, start, oldest)), { disabled: oldest <= start }),
         button('Newer', () => move(next), { disabled: wanted === null || next >= stable }),
         wanted === null
           ? button('Pause', () => move(oldest), { icon: 'pause' })

@@ -1,13 +1,16 @@
-// A stream's schedules, page by page, with the dialogs that pause, resume, run and delete one.
+// A stream's schedules, page by page, with the dialogs that store, show, pause, resume, run and delete one.
 import { act, cli } from '../../lib/action.js';
 import { path } from '../../lib/api.js';
+import { dialog } from '../../lib/dialog.js';
 import { h } from '../../lib/dom.js';
-import { count, time } from '../../lib/format.js';
-import { badge, button, card, empty, live, pager, table } from '../../lib/ui.js';
+import { time } from '../../lib/format.js';
+import { milliseconds } from '../../lib/typed.js';
+import { badge, button, card, field, live, table } from '../../lib/ui.js';
 import { printable } from '../../lib/value.js';
-import { dueText, effectView, PAGE_ROWS, unreplaced } from './delayed.js';
-import { read } from './reads.js';
-import { text } from './records.js';
+import { recordForm } from './append.js';
+import { dueText, effectView, searchable, unreplaced } from './delayed.js';
+import { contentView, text } from './records.js';
+import { streamUrl } from './stream-actions.js';
 
 /** @typedef {import('./stream.js').Selection} Selection */
 /**
@@ -21,14 +24,65 @@ const VERBS = {
   run: { action: 'Run now', done: 'Ran', effect: 'The record is appended now. The due times stay as they are.' },
   delete: { action: 'Delete', done: 'Deleted', effect: 'The schedule appends no further record.' },
 };
-const UNITS_MS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000 };
 
-/** An interval has its largest whole unit, since a rounded interval would mislead. @param {Schedule} schedule */
-function times({ every_ms: ms, cron, zone }) {
-  if (ms === null) return [h('code', printable(cron ?? '')), ` in ${zone}`];
-  const [unit, size] = Object.entries(UNITS_MS).find(([, one]) => ms % one === 0) ?? ['ms', 1];
-  return `every ${count(ms / size)} ${unit}`;
+/** @param {Schedule} schedule */
+const times = ({ every_ms: ms, cron, zone }) =>
+  ms === null ? [h('code', printable(cron ?? '')), ` in ${zone}`] : `every ${milliseconds.text(ms)}`;
+
+/** @param {Selection} selection @param {() => unknown} after */
+export function putSchedule(selection, after) {
+  const [name, when] = [h('input', { required: true }), h('input.mono', { required: true })];
+  const [zone, form] = [h('input', { placeholder: 'UTC' }), recordForm()];
+  const isCron = () => /^@|\s/.test(when.value.trim());
+  return act({
+    title: `New schedule of ${selection.name}`,
+    action: 'Save',
+    body: [
+      field('Name', name, 'The schedule replaces a schedule of this name.'),
+      h(
+        'div.form',
+        field('Times', when, 'An interval such as 15m, or a cron expression such as 0 9 * * mon.'),
+        field('Time zone', zone, 'For a cron expression, such as Europe/Berlin.'),
+      ),
+      form.element,
+    ],
+    command() {
+      const flags = { [isCron() ? 'cron' : 'every-ms']: when.value.trim(), zone: zone.value.trim(), ...form.flags() };
+      return cli(
+        'schedule put',
+        { ...flags, keyspace: selection.keyspace },
+        selection.name,
+        name.value,
+        form.value.value,
+      );
+    },
+    async run(once) {
+      const timing = isCron() ? { cron: when.value.trim() } : { every_ms: milliseconds.read(when.value) };
+      const json = { ...timing, zone: zone.value.trim() || undefined, record: form.read() };
+      const { data } = await once('PUT', streamUrl(selection) + path`/schedules/${name.value}`, { json });
+      const next = data.next_ms.length ? `It is next due at ${time(data.next_ms[0])}.` : 'It stays paused.';
+      return `${data.found ? 'Replaced' : 'Created'} schedule ${printable(name.value)}. ${next}`;
+    },
+    after,
+  });
 }
+
+/** @param {Selection} selection @param {Schedule} schedule */
+const inspect = ({ keyspace, name }, schedule) =>
+  dialog({
+    title: `Schedule ${printable(schedule.name)}`,
+    wide: true,
+    body: h(
+      'div.stack',
+      contentView(schedule, [
+        ['Times', times(schedule)],
+        ['Next', schedule.paused ? badge('Paused') : schedule.next_ms.map((ms) => h('div', dueText(ms)))],
+        ['Last', time(schedule.last_ms)],
+        ['Partition', schedule.partition],
+      ]),
+      cli('schedule show', { keyspace }, name, schedule.name),
+    ),
+  });
 
 /**
  * @param {Selection} selection @param {keyof typeof VERBS} verb @param {Schedule} schedule @param {() => unknown} after
@@ -54,11 +108,10 @@ function change({ keyspace, name: stream }, verb, schedule, after) {
 
 /** @param {Selection} selection @param {HTMLElement} root @param {() => unknown} changed */
 export function schedulesView(selection, root, changed) {
-  const { signal, keyspace, name } = selection;
-  const pages = pager(() => refresh());
+  const list = searchable(selection, 'schedules', 'Name of a schedule', () => refresh());
   const after = () => Promise.all([refresh(), changed()]);
   const body = h('div');
-  root.append(card('Schedules', body));
+  root.append(card('Schedules', body, list.search));
 
   /** @param {Schedule} schedule */
   function actions(schedule) {
@@ -74,10 +127,8 @@ export function schedulesView(selection, root, changed) {
   /** @param {Schedule} schedule */
   const nextTime = ({ paused, next_ms: [ms] }) => (paused ? badge('Paused') : ms === undefined ? '–' : dueText(ms));
 
-  const refresh = live(signal, body, 3000, async () => {
-    const url = path`/v1/keyspaces/${keyspace}/streams/${name}/schedules`;
-    /** @type {{schedules: Schedule[], next: string?}} */
-    const { schedules, next } = await read(url, { after: pages.cursor, limit: PAGE_ROWS }, signal);
+  const refresh = live(selection.signal, body, 3000, async () => {
+    const { items, none, bar } = await list.load('schedules');
     return [
       table(
         [
@@ -88,14 +139,15 @@ export function schedulesView(selection, root, changed) {
           { title: 'Value', class: 'mono wrap', cell: (schedule) => text(schedule.value_base64) },
           { title: '', class: 'num', cell: actions },
         ],
-        schedules,
+        /** @type {Schedule[]} */ (items),
         {
           label: 'Schedules',
           key: (schedule) => schedule.name,
-          empty: empty(`No schedules${pages.cursor ? ' on this page' : ''}`),
+          onselect: (schedule) => inspect(selection, schedule),
+          empty: none,
         },
       ),
-      pages.view(next),
+      bar,
     ];
   });
 }

@@ -1,14 +1,14 @@
 // One stream: its contract, records, delayed records, schedules, dead letters and partitions.
-import { act, cli } from '../../lib/action.js';
-import { path } from '../../lib/api.js';
 import { h, slot } from '../../lib/dom.js';
 import { bytes, count, duration, list, plural } from '../../lib/format.js';
 import { href } from '../../lib/router.js';
-import { button, card, facts, field, live, pager, table } from '../../lib/ui.js';
+import { button, card, facts, live, pager, reveal, table } from '../../lib/ui.js';
+import { append } from './append.js';
 import { delayedCounts, delayedSummary, delayedView } from './delayed.js';
 import { localNotice, read, unavailableNotice } from './reads.js';
 import { recordsView } from './records.js';
-import { schedulesView } from './schedules.js';
+import { putSchedule, schedulesView } from './schedules.js';
+import { alter, changeProtection, remove, streamUrl, trim } from './stream-actions.js';
 
 /** @typedef {import('../../lib/router.js').Page} Page */
 /** @typedef {{page: Page, signal: AbortSignal, keyspace: string, name: string}} Selection */
@@ -34,29 +34,6 @@ function cleanup({ cleanup: rules, retention_s, retention_bytes, groups }) {
   return waits ? `${rule} Retention waits until they are finished by ${list(groups)}.` : rule;
 }
 
-/** @param {Selection} selection @param {number} partitions @param {(partition: number) => void} appended */
-function append({ keyspace, name }, partitions, appended) {
-  const [key, value] = [h('input'), h('textarea.mono', { rows: 5 })];
-  const partition = h('input', { type: 'number', min: 0, max: partitions - 1, placeholder: 'by the key' });
-  return act({
-    title: `Append to ${name}`,
-    action: 'Append',
-    body: [h('div.form', field('Key', key), field('Partition', partition)), field('Value', value)],
-    command: () => cli('stream put', { key: key.value, partition: partition.value, keyspace }, name, value.value),
-    async run(once) {
-      const record = {
-        key: key.value || null,
-        value: value.value,
-        partition: partition.value ? +partition.value : null,
-      };
-      const url = path`/v1/keyspaces/${keyspace}/streams/${name}/records/batch`;
-      const [at] = (await once('POST', url, { json: { records: [record] } })).data.records;
-      appended(at.partition);
-      return `Appended at offset ${at.offset} of partition ${at.partition}.`;
-    },
-  });
-}
-
 /** @param {Selection} selection @param {HTMLElement} root */
 export function showStream(selection, root) {
   const { page, signal, keyspace, name } = selection;
@@ -67,8 +44,8 @@ export function showStream(selection, root) {
   const content = root.appendChild(h('div.stack'));
   const refresh = live(signal, content, 3000, async () => {
     const first = Number(pages.cursor ?? 0);
-    const url = path`/v1/keyspaces/${keyspace}/streams/${name}`;
-    const { contract, partitions, unavailable } = await read(url, { first, limit: PARTITIONS }, signal, true);
+    const stream = await read(streamUrl(selection), { first, limit: PARTITIONS }, signal, true);
+    const { contract, partitions, unavailable } = stream;
     const counts = await delayedCounts(selection, contract.partitions);
     const { dead_letter: dead } = contract;
     const named = page.params.get('partition');
@@ -78,6 +55,8 @@ export function showStream(selection, root) {
     if (counts?.records && !delayed.firstChild) delayedView(selection, delayed, refresh);
     if (counts?.schedules && !schedules.firstChild) schedulesView(selection, schedules, refresh);
     const open = showPartition;
+    /** @param {number} [partition] */
+    const appended = (partition) => (partition === undefined ? refresh() : open(partition));
     return [
       localNotice(),
       unavailableNotice(unavailable),
@@ -97,7 +76,14 @@ export function showStream(selection, root) {
             ],
           ],
         ]),
-        button('Append', () => append(selection, contract.partitions, open), { kind: 'primary', icon: 'plus' }),
+        h(
+          'div.row',
+          button('Append', () => append(selection, appended), { kind: 'primary', icon: 'plus' }),
+          button('New schedule', () => putSchedule(selection, refresh)),
+          button('Contract', () => alter(selection, stream, refresh)),
+          button('Protection', () => changeProtection(selection)),
+          button('Delete the stream', () => remove(selection, stream), { kind: 'danger' }),
+        ),
       ),
       records,
       delayed.hasChildNodes() && delayed,
@@ -111,6 +97,11 @@ export function showStream(selection, root) {
             { title: 'Next offset', class: 'num', cell: (at) => count(at.high_watermark) },
             { title: 'In transactions', class: 'num', cell: (at) => count(at.high_watermark - at.stable) },
             { title: 'Size', class: 'num', cell: (at) => bytes(at.bytes) },
+            {
+              title: '',
+              class: 'num',
+              cell: (at) => at.start < at.stable && button('Trim', () => trim(selection, at, refresh)),
+            },
           ],
           /** @type {any[]} */ (partitions),
           {
@@ -118,7 +109,7 @@ export function showStream(selection, root) {
             key: (at) => String(at.partition),
             onselect(at) {
               open(at.partition);
-              records.scrollIntoView({ block: 'nearest' });
+              reveal(records);
             },
           },
         ),
