@@ -75,7 +75,7 @@ const NAMES: &[(Place, &[&str], Treatment)] = &[
     (Place::Fact, &["redis-events"], OfOldCluster("it is a setting of the servers, as in Redis")),
     (Place::Fact, &["upgrade/"], OWN_NODES),
     (Place::Fact, &["keyspaces/deleted"], Rebuilt),
-    (Place::Fact, &["restore/", "recovery/"], OWN_LOG),
+    (Place::Fact, &["restore/", "reshard/", "recovery/"], OWN_LOG),
     (Place::Fact, &["backup/last"], OfOldCluster("the new cluster has no backup yet")),
     (Place::File, &["state.redb", "run-", "wal-", "seg-"], BackedUp),
     (Place::File, &["IDENTITY", "DISK", "STARTS", "PEERS", "EVENTS", "SCRUB"], OWN_NODES),

@@ -43,7 +43,7 @@
 //! | `commit` | transactions across shards: their attempts, and the work that failures leave |
 //! | `guests` | leases with keys in several shards |
 //! | `spread` | streams in several shards: the split of requests, and the copies of the list of streams |
-//! | [`senders`] | the old shards' side of a live reshard, between the requests that work on it |
+//! | [`sender_duty`], [`senders`] | the old shards' side of a reshard: a node's next work, and its state between the pieces |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version and its nodes |
 //! | `tasks` | the runner of requests with several steps, which are `async` functions |
 //! | [`steering`] | the automatic steps of a change of the nodes, for the topology and for each Raft group |
@@ -92,6 +92,7 @@ pub mod recovery;
 mod request;
 mod request_path;
 mod router;
+pub mod sender_duty;
 pub mod senders;
 mod spread;
 mod standby;

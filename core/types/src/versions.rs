@@ -105,6 +105,7 @@ features! {
     13 PendingChanges: "leaderless replicas report the changes that they have not applied yet",
         else "just after the loss of a disk, a session can drop a write that another replica still applies";
     13 Runs: "durable functions, whose keys are hidden from other requests", else "their requests are rejected";
+    13 ReshardJobs: "reshards that the cluster runs by itself", else "a reshard is rejected";
 }
 
 /// The features of a cluster version. Versions are plain numbers, as in the API and on the wire.

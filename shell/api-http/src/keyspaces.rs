@@ -1,8 +1,9 @@
 //! Keyspaces and their contracts: create, alter, delete, show and list. A contract's entity tag is its version.
 
 mod check;
-pub(crate) mod passes;
 mod reshard;
+mod reshard_plan;
+pub(crate) mod reshard_report;
 
 use std::collections::BTreeSet;
 

@@ -27,7 +27,7 @@ use types::{
 };
 
 use super::{HttpApi, HttpProblem, RequestState, disk_space};
-use crate::keyspaces::passes;
+use crate::keyspaces::reshard_report;
 use crate::{
     health, idempotency, nodes, params, path, placer, replicas,
     route::{Content, Route, parameters::KEYSPACE},
@@ -73,7 +73,7 @@ async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let is_data = data_nodes.contains(&status.node.0);
     let spread = view.contracts().into_iter().filter(|(_, contract)| is_data || contract.is_placed());
     let shard_leaders = spread.map(|(name, _)| (name.clone(), leaders_of(&status, &name))).collect();
-    let reshards = Vec::from_iter(status.reshards.iter().map(passes::status));
+    let reshards = Vec::from_iter(status.reshards.iter().map(reshard_report::status));
     let health = health::in_body(&status.shards, &status.conditions, &reshards);
     let superseded = status.leaderless.iter().filter(|shard| shard.superseded > 0);
     let keyspaces_with_conflicts = superseded.map(|shard| shard.keyspace.clone()).collect();
@@ -134,7 +134,9 @@ pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     warnings.extend(state.setup_warning());
     warnings.extend(waiting_transactions(&status.groups));
     warnings.extend(restores(&status.groups));
-    warnings.extend(status.reshards.iter().filter(|it| !it.is_paused).map(|it| passes::status(it).message));
+    warnings.extend(
+        status.reshards.iter().filter(|it| !it.is_paused).map(|it| reshard_report::status(it).message),
+    );
     warnings.extend(state.weaker_peer_warnings());
     warnings.extend(state.access_warnings());
     warnings.extend(state.issuer_warnings());

@@ -1,4 +1,4 @@
-//! The phases of a change of a keyspace's shards, which `quorate keyspace reshard` requests.
+//! A change of a keyspace's shards: a reshard, which the cluster runs, or the phases of a restore into other shards.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct ReshardState {
-    /// The running reshard; null if there is none.
+    /// The hidden shards of a reshard or a restore; null if there are none.
     pub running: Option<Reshard>,
+    /// The running reshard, or else the last one; null if the keyspace has had none.
+    pub job: Option<ReshardJob>,
     /// The responding node.
     pub node: u64,
     /// The node's replicas of the keyspace.
@@ -25,23 +27,17 @@ pub struct ReshardState {
     /// the node knows none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_obstacle: Option<String>,
-    /// Always true. Without it, the command line of 0.7.0 pauses the keyspace for the whole copy.
-    #[serde(default)]
-    pub live_reshards: bool,
-    /// Whether `idempotency_keys_max` makes a new shard on this node forget keys that programs have chosen.
-    #[serde(default)]
-    pub cuts_idempotency_keys: bool,
     /// The part of `spare_bytes` that can be used before the node refuses appends to streams; null if it is unknown.
     #[serde(default)]
     #[schemars(extend("nullable" = true))]
     pub append_spare_bytes: Option<u64>,
 }
 
-/// A reshard that has begun.
+/// The hidden shards of a reshard or a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 pub struct Reshard {
-    /// The number that its further requests name.
+    /// The number that a restore's further requests name.
     pub number: u64,
     /// Number of the new shards.
     pub shards: u32,
@@ -66,6 +62,12 @@ pub struct ReplicaSize {
     pub stream_bytes: u64,
     /// Number of idempotency keys.
     pub idempotency_keys: u64,
+    /// Number of the leases whose home is this shard.
+    #[serde(default)]
+    pub leases: u64,
+    /// Number of streams.
+    #[serde(default)]
+    pub streams: u64,
 }
 
 /// The shards of a paused keyspace.
@@ -104,14 +106,14 @@ pub struct ReshardStatus {
     pub shards: u32,
     /// Whether the keyspace is paused, or is about to be.
     pub paused: bool,
-    /// The last report of a live reshard's command.
+    /// The progress of a reshard; absent for a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<ReshardProgress>,
     /// The state in words.
     pub message: String,
 }
 
-/// A command's report on the passes of its live reshard.
+/// The state of a reshard's passes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
@@ -127,79 +129,176 @@ pub struct ReshardProgress {
     /// The pause if it began now, in milliseconds; null until a pass has run at full speed.
     #[schemars(extend("nullable" = true))]
     pub expected_pause_ms: Option<u64>,
-    /// The part of each 100 ms in which the keyspace's writes wait, in milliseconds.
-    #[schemars(range(max = 80))]
+    /// The longest time for which the keyspace's writes wait, in milliseconds.
     pub write_delay_ms: u64,
 }
 
-/// A request for work on one old shard of a live reshard. Unfinished work is continued, whatever the request names.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
+/// The new shards of a keyspace, and the choices for the reshard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct PassRequest {
-    /// The old shard.
-    pub shard: u32,
-    /// The node that sends the shard. Any other node refuses the request.
+pub struct ReshardRequest {
+    /// Number of the new shards.
+    #[schemars(range(min = 1, max = 64))]
+    pub shards: u32,
+    /// Their hash, `slots` or `xxh3`. By default, it is `slots` after one shard, and otherwise stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
-    pub node: Option<u64>,
-    /// The next work.
-    pub work: PassWork,
-    /// For the last pass: the shard's index in the response to the freeze.
-    pub frozen_index: u64,
-    /// Whether the node works as fast as it can, at the cost of its clients' latency.
-    pub urgent: bool,
-    /// Whether the idempotency keys stay behind. This field and the next two count only in the first request.
-    pub drop_idempotency_keys: bool,
-    /// Whether the leases stay behind, with their keys.
-    pub drop_leases: bool,
-    /// Whether the streams stay behind, with their groups.
-    pub drop_streams: bool,
+    pub hash: Option<String>,
+    /// The kinds of data that stay behind, and are lost.
+    #[serde(default)]
+    pub drop: Vec<DroppedKind>,
+    /// Whether the reshard begins although clients would break, or space seems short.
+    #[serde(default)]
+    pub force: bool,
+    /// Whether the pause ends before the standby nodes have the new shards. A promotion until then loses the keyspace's data.
+    #[serde(default)]
+    pub without_standby: bool,
+    /// The longest pause, in milliseconds. The reshard fails instead of a longer one. By default, there is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("nullable" = true))]
+    pub pause_max_ms: Option<u64>,
 }
 
-/// The kinds of work on an old shard, in their order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
+impl ReshardRequest {
+    /// A reshard to this number of shards that keeps all data.
+    pub fn new(shards: u32) -> ReshardRequest {
+        ReshardRequest {
+            shards,
+            hash: None,
+            drop: Vec::new(),
+            force: false,
+            without_standby: false,
+            pause_max_ms: None,
+        }
+    }
+}
+
+/// A kind of data that a reshard can leave behind. Provisional writes and reservations cannot move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub enum PassWork {
-    /// A pass. The first pass sends all rows, and each later pass the changed rows.
-    #[default]
-    Pass,
-    /// A scan of all rows, which shows that the passes have missed nothing.
-    Comparison,
-    /// The pass after the freeze.
-    LastPass,
-    /// The rest, after the last passes of all old shards.
-    Close,
+pub enum DroppedKind {
+    /// A retry of an earlier request takes effect again.
+    IdempotencyKeys,
+    /// Leased keys are missing, and all locks are free.
+    Leases,
+    /// All records and committed offsets are missing.
+    Streams,
+    /// Pending and held writes are never applied, and outcomes are unknown.
+    ProvisionalWrites,
+    /// The amounts stay subtracted from their counters.
+    Reservations,
 }
 
-/// The state of the work on an old shard.
+/// The preview of a reshard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
-pub struct PassReport {
-    /// The current work.
-    pub work: PassWork,
-    /// Whether it is complete.
-    pub done: bool,
-    /// The rows that it has visited.
-    pub rows: u64,
-    /// An estimate of all its rows.
-    pub rows_planned: u64,
-    /// The size of its changes so far.
-    pub bytes: u64,
-    /// The memory of the notes for the next pass, in percent of its limit. Beyond it, the reshard has to begin again.
-    pub notes_percent: u64,
-    /// The shard's keys.
+pub struct ReshardPlan {
+    /// The keyspace.
+    pub keyspace: String,
+    /// Number of the new shards.
+    pub shards: u32,
+    /// Their hash.
+    pub hash: String,
+    /// Number of the keys.
     pub keys: u64,
-    /// Its idempotency keys.
+    /// Size of the keys, the values and the records of streams.
+    pub bytes: u64,
+    /// The most idempotency keys that each new shard gets.
     pub idempotency_keys: u64,
-    /// The leases whose home is this shard.
-    pub leases: u64,
-    /// Its streams. Shard 0 has all streams.
+    /// The approximate disk space of the new shards on each node, in bytes.
+    pub disk_bytes: u64,
+    /// The least free space of such a node beyond its reserve, in bytes; null if it is unknown.
+    pub spare_bytes: Option<u64>,
+    /// A rough estimate of the copy's duration.
+    pub estimated_seconds: u64,
+    /// A sentence about each change that clients see afterwards.
+    pub effects: Vec<String>,
+    /// A sentence about each reason for which the start would be refused.
+    pub obstacles: Vec<String>,
+    /// The nodes that have not responded, so that their clients and their space are unknown.
+    pub silent_nodes: Vec<u64>,
+}
+
+/// A reshard that the cluster runs, or has run. Times are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct ReshardJob {
+    /// The ID, which a cancellation may name.
+    pub id: u64,
+    /// The keyspace.
+    pub keyspace: String,
+    /// Number of the old shards.
+    pub from_shards: u32,
+    /// Number of the new shards.
+    pub shards: u32,
+    /// Their hash.
+    pub hash: String,
+    /// The phase, or the outcome.
+    pub phase: ReshardPhase,
+    /// The number of the attempt, from 1. The copy begins again after the loss of a node that sends a shard.
+    pub attempt: u32,
+    /// The state of the attempt's passes.
+    pub progress: ReshardProgress,
+    /// Time of the start.
+    pub started_ms: u64,
+    /// Time of the outcome; null until then.
+    pub ended_ms: Option<u64>,
+    /// Length of the last attempt's pause, in milliseconds; null without an outcome or a pause.
+    pub pause_ms: Option<u64>,
+    /// Number of the old shards' keys at the last complete pass.
+    pub keys: u64,
+    /// Number of the streams that move.
     pub streams: u64,
-    /// Its consumer groups.
-    pub groups: u64,
-    /// Its outcomes of provisional writes, and the node's pending writes. No reshard moves them.
-    pub provisional_writes: u64,
-    /// Its reservations. No reshard moves them.
-    pub reservations: u64,
+    /// Number of the idempotency keys that move. A key counts in each old shard that has it.
+    pub idempotency_keys: u64,
+    /// A sentence about each lost attempt, each rise of the pace, and each kind of dropped data.
+    pub changes: Vec<String>,
+    /// The cause of a failure; null in all other phases.
+    pub error: Option<ReshardError>,
+    /// The state in words.
+    pub message: String,
+}
+
+/// The phase of a reshard, or its outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub enum ReshardPhase {
+    /// The nodes copy the keyspace while it serves.
+    Copying,
+    /// The keyspace serves, and the pause waits for the standby nodes, for Kafka's open transactions, or for a short pass.
+    Preparing,
+    /// Requests wait for the last pass and the switch.
+    Paused,
+    /// The new shards serve.
+    Done,
+    /// An operator has cancelled the reshard, and the old shards serve.
+    Cancelled,
+    /// The reshard has failed, and the old shards serve.
+    Failed,
+    /// A phase of a later release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
+}
+
+impl ReshardPhase {
+    /// Whether the reshard is known to have no outcome yet.
+    pub fn is_running(self) -> bool {
+        matches!(self, ReshardPhase::Copying | ReshardPhase::Preparing | ReshardPhase::Paused)
+    }
+}
+
+/// The cause of a reshard's failure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+pub struct ReshardError {
+    /// The error code, such as `NO_SPACE`.
+    pub code: String,
+    /// The cause in words.
+    pub message: String,
+    /// The next step.
+    pub next_step: String,
 }

@@ -7,10 +7,11 @@ mod check;
 mod cluster;
 mod passes;
 mod running;
+mod senders;
 pub mod stopped;
 
 pub use calls::ServerCalls;
 pub use check::{check_restore, end_generation};
 pub use cluster::{export_cluster, restore_cluster};
-pub use passes::work_on_pass;
 pub use running::{CLIENT_PAUSE_MAX, SectionStream, ShardRequest, export_pending, export_shard};
+pub use senders::send_reshards;

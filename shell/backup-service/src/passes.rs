@@ -1,4 +1,4 @@
-//! Runs a request's share of a reshard's pass on a thread for blocking work.
+//! Runs a piece of a reshard's pass on a thread for blocking work.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use types::Problem;
 
 use crate::calls::ServerCalls;
 
-/// Time after which a request reports its progress.
+/// Time after which a piece ends, so that the node can follow its job, and report.
 const WORK_MAX: Duration = Duration::from_millis(500);
 
 /// Works on the sender of an order. Unless the work [is urgent](PassBudget::is_urgent), it yields to clients.

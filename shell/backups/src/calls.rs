@@ -10,9 +10,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use keyspace::{Command, Outcome, Restore};
-use node::{
-    CatalogAnswer, CatalogOp, Fact, FactOp, Op, Options, Reply, ReplyBody, Request, catalog::ReshardOp,
-};
+use node::{CatalogAnswer, CatalogOp, Fact, FactOp, Op, Options, Reply, ReplyBody, Request};
 use stream::{Change, RestoreStep};
 use types::{Applied, Problem, contract::Ack, shard::client_name};
 
@@ -79,9 +77,7 @@ fn is_write(op: &Op) -> bool {
         Op::Command(Command::Stream(command)) => {
             !matches!(&command.change, Change::Restore { step: RestoreStep::Producers(all), .. } if all.is_empty())
         }
-        Op::Query(_)
-        | Op::Provisional(_)
-        | Op::Catalog(CatalogOp::Show | CatalogOp::Fact(FactOp::Get) | CatalogOp::Reshard(ReshardOp::Show)) => {
+        Op::Query(_) | Op::Provisional(_) | Op::Catalog(CatalogOp::Show | CatalogOp::Fact(FactOp::Get)) => {
             false
         }
         _ => true,

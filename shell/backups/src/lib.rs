@@ -8,6 +8,7 @@
 compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
 
 mod calls;
+pub mod capacity;
 mod export;
 mod generation;
 mod majority;

@@ -5,14 +5,14 @@
 //! than any shard's numbers, and stays exact in JSON.
 
 use backup::{REVISIONS_SKIPPED, number_of_time};
-use types::{ClusterVersion, Feature, Problem};
+use types::{ClusterVersion, Feature};
 
-use crate::{restore::Target, state::transactions};
+use crate::restore::Target;
 
 /// Microseconds in which the first number rises by one, while the saved number is too high for the time itself.
 const SLOW_STEP_US: u64 = 10;
 
-/// The time of a restore's step. A reshard has none, since it loses no change.
+/// The time of a restore's step. A cluster without [`Feature::SkippedRevisions`] has none.
 #[derive(Clone, Copy)]
 pub(crate) struct RestoreTime(Option<u64>);
 
@@ -29,9 +29,8 @@ impl RestoreTime {
 }
 
 impl Target<'_> {
-    pub(crate) async fn restore_time(&self) -> Result<RestoreTime, Problem> {
-        let counts = self.node.cluster_version().has(Feature::SkippedRevisions)
-            && !transactions::is_reshard(self).await?;
-        Ok(RestoreTime(counts.then(|| number_of_time(self.node.wall_ms()))))
+    pub(crate) fn restore_time(&self) -> RestoreTime {
+        let counts = self.node.cluster_version().has(Feature::SkippedRevisions);
+        RestoreTime(counts.then(|| number_of_time(self.node.wall_ms())))
     }
 }

@@ -158,7 +158,7 @@ async fn take_head(target: &Target<'_>, info: &KeyspaceInfo, section: &Section) 
     }
     let least = head.restored_revision().map_err(inconsistent)?;
     // A repeated section names a later time, but must begin the restore with the same revision.
-    let continued = target.restore_time().await?.continued(head.revision);
+    let continued = target.restore_time().continued(head.revision);
     if continued > least {
         target.restore(Restore::SkipTo(continued)).await?;
     }

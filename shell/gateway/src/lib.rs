@@ -39,6 +39,7 @@ mod placer;
 pub mod receipt_json;
 pub mod rejected_body;
 mod replicas;
+mod reshards;
 pub mod run_keys;
 pub mod runs;
 pub mod seldom;

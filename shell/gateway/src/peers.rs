@@ -20,6 +20,7 @@ use types::NodeId;
 use wire::{PeerBody, PeerMessage};
 
 use crate::{
+    bound_clients::BoundClients,
     key_records::{LoanQuestion, Loans},
     slow::SlowList,
 };
@@ -49,6 +50,8 @@ pub(crate) enum Question {
     Top(TopQuestion),
     /// A node answers with the status of its replicas of a keyspace, by shard. The question is never repeated.
     Replicas { keyspace: String },
+    /// A node answers with its facts for planning a reshard of a keyspace. The question is never repeated.
+    Reshard { keyspace: String },
     /// A node answers from a checkpoint that it keeps for the peer. The question is never repeated.
     Loan(LoanQuestion),
     /// A node answers once it follows this revision of `notify-keyspace-events`.
@@ -126,6 +129,7 @@ pub(crate) struct Peers {
     /// The revision of `notify-keyspace-events` that the Redis API follows; the highest number without that API.
     pub(crate) events_followed: AtomicU64,
     pub(crate) loans: Loans,
+    pub(crate) bound_clients: BoundClients,
     pub(crate) inbox: PeerInbox,
     pub(crate) cluster_port: watch::Sender<Option<ClusterPort>>,
     pub(crate) sentinel_port: watch::Sender<Option<ClusterPort>>,
@@ -150,6 +154,7 @@ impl Peers {
             subscribers_sink: OnceLock::new(),
             events_followed: AtomicU64::new(u64::MAX),
             loans: Loans::default(),
+            bound_clients: BoundClients::default(),
             inbox: PeerInbox(sender),
             cluster_port: watch::Sender::default(),
             sentinel_port: watch::Sender::default(),

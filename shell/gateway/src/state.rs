@@ -89,7 +89,6 @@ struct Inner {
     body_room: Arc<Semaphore>,
     fetch_budget: FetchBudget,
     kafka_warnings: watch::Sender<Vec<String>>,
-    bound_clients: BoundClients,
 }
 
 impl Gateway {
@@ -123,7 +122,6 @@ impl Gateway {
             metrics,
             body_room: Arc::new(Semaphore::new(BODIES_BYTES_MAX as usize)),
             fetch_budget: FetchBudget::default(),
-            bound_clients: BoundClients::default(),
         }))
     }
 
@@ -301,7 +299,7 @@ impl Gateway {
 
     /// The clients that a reshard would break.
     pub fn bound_clients(&self) -> &BoundClients {
-        &self.0.bound_clients
+        &self.0.access.peers.bound_clients
     }
 
     /// The metrics of the process.

@@ -258,6 +258,7 @@ async fn serve(
     background.spawn(server_config::shard_counts::follow(gateway.clone(), config.data_dir.clone()));
     background.spawn(gateway.clone().compact_streams(node.clone()));
     background.spawn(gateway.clone().sweep_runs(node.clone()));
+    background.spawn(backup_service::send_reshards(node.clone(), gateway.node_id()));
     let own = config.own_addresses([Some(http), etcd, kafka], peer_address.as_deref());
     background.spawn(gateway.clone().record_addresses(node.clone(), own));
     if let Some((announced, (service, _))) = sentinel_port.zip(redis_service.as_ref()) {

@@ -32,15 +32,13 @@ pub fn describe(progress: &ReshardProgress) -> String {
 pub fn copying(keyspace: &str, shards: u32, progress: Option<&ReshardProgress>) -> String {
     let progress = progress.map(|progress| format!(": {}", describe(progress))).unwrap_or_default();
     let shards = counted(shards.into(), "shard");
-    format!(
-        "{COPYING}{keyspace} into {shards} while it serves{progress}; if its command has stopped, the nodes cancel it after a minute"
-    )
+    format!("{COPYING}{keyspace} into {shards} while it serves{progress}")
 }
 
 /// The sentence about a pause.
 pub fn paused(keyspace: &str) -> String {
     format!(
-        "keyspace {keyspace} is paused for a reshard; if its command has stopped, wait a minute, or run `quorate keyspace reshard {keyspace} --cancel`"
+        "keyspace {keyspace} is paused for a reshard; wait for its end, or run `quorate keyspace reshard {keyspace} --cancel`"
     )
 }
 

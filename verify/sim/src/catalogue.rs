@@ -262,6 +262,7 @@ pub fn search(bug: Planted) -> Search {
         | Planted::ChangedPageNotNoted
         | Planted::RowWithoutLeaseDropped
         | Planted::SwitchSkipsComparison
+        | Planted::NewLeaderDropsReshard
         | Planted::PauseCostsLeases => Outcomes("swarm_reshard_passes"),
         Planted::HalfSectionNotApplied
         | Planted::RecoveryIgnoresLostReshard

@@ -48,6 +48,7 @@ const ALLOWED: [(&str, &[&str]); 29] = [
             "api-etcd",
             "api-redis",
             "api-kafka",
+            "backup-service",
             "offline",
             "server-config",
         ],

@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use types::{
-    Contract, GroupId, NodeId, Sharding, Topology,
+    Contract, GroupId, NodeId, Topology,
     contract::Changes,
     topology::{ChangeFacts, NodeAddresses, TopologyChange},
 };
 
-use super::placer::{PlacerAnswer, PlacerOp};
+use super::{
+    placer::{PlacerAnswer, PlacerOp},
+    reshard::{ReshardJob, ReshardProgress, ReshardSettings, SenderReport},
+};
 
 /// An operation on the cluster's list of keyspaces; the request names the keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,72 +42,50 @@ pub enum CatalogOp {
     Topology(Box<TopologyOp>),
     /// Operation on the placement of shards.
     Placer(PlacerOp),
-    /// A phase of a change of its shards.
+    /// A request about a change of its shards.
     Reshard(ReshardOp),
 }
 
-/// A phase of a [reshard](crate::catalog::reshard). Each may be repeated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A request about a [reshard](crate::catalog::reshard), or a phase of a restore into other shards. Each may be repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReshardOp {
-    /// Read the successor, and the sizes of this node's replicas.
+    /// Read the job, the successor, and the sizes of this node's replicas.
     Show,
-    /// Create an empty successor in place of another of its kind. The answer is [`CatalogAnswer::Created`].
-    Begin(SuccessorContract),
-    /// Keep the reshard from being cancelled for another minute. The answer is [`CatalogAnswer::Shown`].
+    /// Let the cluster run a reshard. The answer is [`CatalogAnswer::Started`].
+    Start(ReshardSettings),
+    /// Store a sender's report. The answer is [`CatalogAnswer::Reported`].
+    Report {
+        /// The revision of the job that the node follows.
+        revision: u64,
+        /// The node.
+        node: NodeId,
+        /// Its report.
+        report: Box<SenderReport>,
+    },
+    /// Create an empty successor for a restore, in place of an earlier one. The answer is [`CatalogAnswer::Created`].
+    Begin(Contract),
+    /// Keep a restore from being cancelled for another minute. The answer is [`CatalogAnswer::Shown`].
     Renew {
         /// The number in the successor's name.
         number: u64,
-        /// The command's report, for the status.
-        progress: Option<ReshardProgress>,
     },
-    /// Announce the pause of a live reshard, and wait for Kafka's open transactions. The answer is as for `Renew`.
-    Prepare {
-        /// The number in the successor's name.
-        number: u64,
-        /// Whether the standby nodes must first have the passes so far.
-        awaits_standby: bool,
-    },
-    /// Close the old shards to clients.
+    /// Close the old shards to clients, for a restore.
     Freeze {
         /// The number in the successor's name.
         number: u64,
     },
-    /// Give the keyspace's name to the successor. The answer is [`CatalogAnswer::Altered`].
+    /// Give the keyspace's name to a restore's successor. The answer is [`CatalogAnswer::Altered`].
     Switch {
         /// The number in the successor's name.
         number: u64,
         /// Whether a cluster with standby nodes switches only once these have the new shards.
         awaits_standby: bool,
     },
-    /// Delete the successor, after which the old shards open again.
+    /// End the reshard or the restore, and delete its successor. The old shards then open again.
     Cancel {
-        /// The number in the successor's name; `None` for any successor.
+        /// The ID of the job, or the number in the successor's name; `None` for any.
         number: Option<u64>,
     },
-}
-
-/// A command's report on the passes of its reshard.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct ReshardProgress {
-    /// The number of the pass, from 1.
-    pub pass: u64,
-    /// Whether the nodes compare the copy after that pass.
-    pub is_comparing: bool,
-    /// An estimate of all rows of the pass or the comparison.
-    pub rows: u64,
-    /// An estimate of its remaining rows.
-    pub rows_left: u64,
-    /// The pause if it began now, in milliseconds; `None` until a pass has run at full speed.
-    pub expected_pause_ms: Option<u64>,
-    /// The part of each [`ReshardProgress::WRITE_PERIOD_MS`] in which the keyspace's writes wait, in milliseconds.
-    pub write_delay_ms: u64,
-}
-
-impl ReshardProgress {
-    /// The period in which slowed writers wait once, in milliseconds.
-    pub const WRITE_PERIOD_MS: u64 = 100;
-    /// The longest such wait.
-    pub const WRITE_DELAY_MS_MAX: u64 = 80;
 }
 
 /// A reshard or a restore that has new shards.
@@ -118,15 +99,15 @@ pub struct RunningReshard {
     pub shards: u32,
     /// Whether the keyspace is paused, or is about to be.
     pub is_paused: bool,
-    /// The last report of its command.
+    /// The progress of a reshard; `None` for a restore.
     pub progress: Option<ReshardProgress>,
 }
 
 /// A keyspace's running reshard, and the data that a reshard must copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReshardFacts {
-    /// Whether a new shard on this node has more chosen idempotency keys than the configuration lets it keep.
-    pub cuts_idempotency_keys: bool,
+    /// The running job or the last one, with the progress that this node knows.
+    pub job: Option<(ReshardJob, ReshardProgress)>,
     /// The successor, and whether it gets a backup.
     pub successor: Option<(KeyspaceInfo, bool)>,
     /// This node's replicas, by their shards.
@@ -150,17 +131,10 @@ pub struct ShardSize {
     pub stream_bytes: u64,
     /// Number of its idempotency keys.
     pub idempotency_keys: u64,
-}
-
-/// The contract of the new shards, by the source of their data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SuccessorContract {
-    /// They get the old shards' data and contract.
-    Moved(Sharding),
-    /// Like `Moved`, but the nodes copy the data while the keyspace serves.
-    Live(Sharding),
-    /// They get a backup, so Kafka's topics get new IDs.
-    Restored(Contract),
+    /// Number of the leases whose home it is.
+    pub leases: u64,
+    /// Number of its streams.
+    pub streams: u64,
 }
 
 /// The new contract of a keyspace.
@@ -205,7 +179,11 @@ pub enum CatalogAnswer {
     Placer(Box<PlacerAnswer>),
     /// Answer to [`ReshardOp::Show`].
     Reshard(Box<ReshardFacts>),
-    /// Answer to [`ReshardOp::Cancel`]: whether it has deleted a successor.
+    /// Answer to [`ReshardOp::Start`].
+    Started(Box<ReshardJob>),
+    /// Answer to [`ReshardOp::Report`]: whether the job was unchanged, so that the report is stored.
+    Reported(bool),
+    /// Answer to [`ReshardOp::Cancel`]: whether it has ended a reshard or a restore.
     Cancelled(bool),
     /// Answer to [`ReshardOp::Freeze`]: for each old shard, a log index after its last change, and its last revision.
     Frozen(Vec<(u64, u64)>),

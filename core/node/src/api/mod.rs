@@ -17,6 +17,7 @@ pub mod placer;
 pub(crate) mod provisional;
 pub mod redis;
 pub mod replica;
+pub(crate) mod reshard;
 mod response_kinds;
 pub mod scrub;
 pub(crate) mod space_level;

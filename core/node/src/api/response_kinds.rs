@@ -17,6 +17,7 @@ use super::{
     placer::PlacerStatus,
     provisional::{LookupAnswer, ProvisionalStatus, UnreachableNode, WriteState},
     redis::RedisAnswer,
+    reshard::ReshardJob,
     superseded::SupersededPage,
 };
 
@@ -64,6 +65,8 @@ types::response_kinds!(CatalogAnswer {
     into_topology -> TopologyAnswer: Self::Topology(answer) => *answer,
     into_placer -> PlacerStatus: Self::Placer(answer) => answer.status,
     into_reshard -> ReshardFacts: Self::Reshard(facts) => *facts,
+    into_started -> ReshardJob: Self::Started(job) => *job,
+    into_reported -> bool: Self::Reported(is_stored) => is_stored,
     into_cancelled -> bool: Self::Cancelled(cancelled) => cancelled,
     into_frozen -> Vec<(u64, u64)>: Self::Frozen(shards) => shards,
 });

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, prefix_range};
+use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, TxnOp, prefix_range};
 use storage::{ReadRows, StoreError};
 use types::{ErrorCode, GroupId, Problem, unexpected};
 
@@ -91,5 +91,13 @@ pub(super) async fn run(meta: &mut MetaLink, name: &str, op: &FactOp) -> Result<
 
 /// Whether a change to the meta group records a fact.
 pub(crate) fn records(command: &Command) -> bool {
-    matches!(command, Command::Put { key, expect: Expect::Absent | Expect::Revision(_), .. } if key.starts_with(FACTS))
+    match command {
+        Command::Put { key, expect: Expect::Absent | Expect::Revision(_), .. } => key.starts_with(FACTS),
+        // A report on a reshard depends on the revision of another fact.
+        Command::Txn(txn) => {
+            txn.otherwise.is_empty()
+                && matches!(&txn.then[..], [TxnOp::Put { key, .. }] if key.starts_with(FACTS))
+        }
+        _ => false,
+    }
 }

@@ -21,6 +21,7 @@ mod refusals;
 pub(crate) mod renewals;
 pub(crate) mod requests;
 pub mod reshard;
+pub mod reshard_job;
 pub(crate) mod reshard_steps;
 pub(crate) mod scripts;
 pub mod standby;
@@ -38,9 +39,12 @@ use crate::{
     directory::{Directory, Keyspace},
 };
 
-pub use crate::api::catalog::{
-    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, ReshardFacts, ReshardOp, ReshardProgress,
-    RunningReshard, ShardSize, SuccessorContract, TopologyAnswer, TopologyOp,
+pub use crate::api::{
+    catalog::{
+        CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, ReshardFacts, ReshardOp, RunningReshard,
+        ShardSize, TopologyAnswer, TopologyOp,
+    },
+    reshard::{DataKind, Pace, ReshardJob, ReshardProgress, ReshardSettings, ReshardStage, SenderReport},
 };
 
 /// The cluster's list of keyspaces, as this node follows it.

@@ -1,33 +1,28 @@
-//! The end of a [reshard](super::reshard) whose command has stopped.
+//! The end of a [successor](super::reshard) that nobody fills any more.
 //!
-//! The command keeps rewriting a row of the meta group. The group's leader cancels a reshard whose row stays unchanged.
-//! That is the operator's compare-and-set, so a wrong clock or a slow command can fail a reshard, but loses no write.
+//! The command of a restore keeps rewriting a row of the meta group, and the group's leader cancels a restore whose row
+//! stays unchanged. That is the operator's compare-and-set, so a wrong clock or a slow command can fail a restore, but
+//! loses no write. The command of release 0.7.0 ran reshards in the same way, so these have no job.
 
 use std::collections::BTreeMap;
 
 use keyspace::{Keys, TxnOp};
 use storage::{ReadRows, Store, StoreError};
-use types::{GroupId, Now, Role, shard::client_name};
+use types::{ClusterVersion, Feature, GroupId, Now, Role, shard::client_name};
 
-use super::{Catalog, ReshardProgress, facts, placements, records};
+use super::{Catalog, facts, placements, records, reshard_job};
 use crate::{directory::Directory, raft::RaftGroups};
 
-/// Time without a renewal after which a reshard is cancelled, in milliseconds.
+/// Time without a renewal after which a restore is cancelled, in milliseconds.
 const ABANDONED_AFTER_MS: u64 = 60_000;
 
 /// For each successor's group and the revision of its renewal, the time of the cancellation. Only the leader has any, so
 /// the time without a leader does not count.
 pub(super) type RenewalDeadlines = BTreeMap<(GroupId, u64), u64>;
 
-/// The report in the last renewal of a successor.
-pub(crate) fn progress(rows: &dyn ReadRows, successor: &str) -> Result<Option<ReshardProgress>, StoreError> {
-    Ok(rows.get(GroupId::META, &key(successor))?.and_then(|row| serde_json::from_slice(&row.value).ok()))
-}
-
-/// Renews a successor. The row is empty, or has a report as JSON.
-pub(super) fn renewal(successor: &str, progress: Option<ReshardProgress>) -> TxnOp {
-    let value = progress.map(|progress| serde_json::to_vec(&progress).expect("a report is plain data"));
-    TxnOp::put(key(successor), value.unwrap_or_default())
+/// Renews a successor.
+pub(super) fn renewal(successor: &str) -> TxnOp {
+    TxnOp::put(key(successor), Vec::<u8>::new())
 }
 
 /// The row that a renewal writes.
@@ -42,7 +37,7 @@ pub(super) fn removal(successor: &str, ended: GroupId) -> [TxnOp; 3] {
 }
 
 impl Catalog {
-    /// Proposes the cancellation of each abandoned reshard, if this node leads the meta group.
+    /// Proposes the cancellation of each abandoned successor, if this node leads the meta group.
     pub fn cancel_abandoned(
         &mut self,
         now: Now,
@@ -55,10 +50,18 @@ impl Catalog {
             return Ok(());
         }
         for (name, successor) in directory.successors() {
+            let reshard = successor.lineage.filter(|it| it.origin.is_some());
+            if let Some(lineage) = reshard
+                && reshard_job::owner_of(store, client_name(name), lineage.number)?.is_some()
+            {
+                continue;
+            }
             let renewal = store.meta(GroupId::META, &key(name))?.map_or(0, |row| row.mod_revision);
             let state = (successor.group, renewal);
             let due_ms = earlier.get(&state).copied().unwrap_or(now.mono_ms + ABANDONED_AFTER_MS);
-            if now.mono_ms >= due_ms
+            // Once all nodes run jobs, none of them takes a command's requests for a reshard.
+            let is_hopeless = reshard.is_some() && self.cluster_version().has(Feature::ReshardJobs);
+            if (is_hopeless || now.mono_ms >= due_ms)
                 && let Some(record) = store.meta(GroupId::META, &records::keyspace_key(name))?
             {
                 let unchanged =

@@ -50,6 +50,7 @@ pub(crate) struct ArrivalFacts {
     pub creation: Creation,
     /// The highest term among the known leaders of the keyspace's shards.
     pub leader_term: u64,
+    pub wall_ms: u64,
 }
 
 /// Whether this node follows a change that is done.
@@ -101,7 +102,7 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
         }
         CatalogOp::Reshard(op) => {
             let facts = PlacingFacts { nodes: arrival.nodes, placer: arrival.placer };
-            reshard::run(&mut meta, &name, *op, facts).await
+            reshard::run(&mut meta, &name, op, facts, arrival.wall_ms).await
         }
     };
     let answer = match result.map_err(|problem| of_change(&op, problem))? {
@@ -109,6 +110,8 @@ pub(crate) async fn run(task: Task, request: Request, arrival: ArrivalFacts) -> 
         | CatalogAnswer::Listed(_)
         | CatalogAnswer::Fact(_)
         | CatalogAnswer::Reshard(_)
+        | CatalogAnswer::Started(_)
+        | CatalogAnswer::Reported(_)
         | CatalogAnswer::Cancelled(_)
         | CatalogAnswer::Frozen(_)) => answer,
         answer => catch_up(&mut meta.task, &name, answer).await?,

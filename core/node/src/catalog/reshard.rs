@@ -3,14 +3,10 @@
 //! Guarantee G-RESHARD: a write is either refused, or is in the shards that serve the keyspace afterwards.
 //!
 //! The new shards are a hidden keyspace, the *successor*, whose record in the meta group decides the reshard.
-//! The switch and the cancellation both remove that record by a compare-and-set, so only one of them succeeds. In a live
-//! reshard, [senders](crate::senders) copy most data before the freeze. Otherwise a client copies it after the freeze.
+//! The switch and the cancellation both remove that record by a compare-and-set, so only one of them succeeds. The
+//! [cluster](super::reshard_job) runs the phases of a reshard, and a client those of a restore into other shards.
 
-use keyspace::{
-    Query, Txn,
-    idempotency::Summary,
-    restore::{FreezeStep, REVISIONS_SKIPPED},
-};
+use keyspace::{Outcome, Query, Txn, TxnOutcome, idempotency::Summary, lease, restore::REVISIONS_SKIPPED};
 use storage::{GroupState, ReadRows, Row};
 use types::{
     Applied, Contract, ErrorCode, GroupId, Problem, Replica, SessionToken,
@@ -18,110 +14,120 @@ use types::{
     shard::successor_name,
 };
 
+pub use super::reshard_steps::STANDBY_NEXT_STEP;
 use super::{
     meta_link::MetaLink,
     pins,
     placing::{Draft, PlacingFacts},
     records::{self, Creation},
-    renewals,
+    renewals, reshard_job,
     reshard_steps::{Reshard, await_standby, call_shards, revision_of},
     standby_copy,
 };
 use crate::{
     api::{
         Op, Reply,
-        catalog::{CatalogAnswer, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize, SuccessorContract},
+        catalog::{CatalogAnswer, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize},
+        reshard::{ReshardJob, ReshardStage},
     },
     directory::{Lineage, TERMS_SKIPPED},
     placer,
     tasks::{LocalState, Task},
 };
 
-/// Carries out one phase.
+/// Carries out a request that has arrived at this time of day.
 pub(super) async fn run(
     meta: &mut MetaLink,
     name: &str,
-    op: ReshardOp,
+    op: &ReshardOp,
     facts: PlacingFacts,
+    wall_ms: u64,
 ) -> Result<CatalogAnswer, Problem> {
     check_name(name)?;
     loop {
-        let mut draft = Draft::read(meta).await?;
-        let answer = match op {
+        let (answer, draft) = match *op {
+            ReshardOp::Start(ref settings) => {
+                return Ok(CatalogAnswer::Started(Box::new(
+                    reshard_job::start(meta, name, settings, wall_ms).await?,
+                )));
+            }
+            ReshardOp::Report { revision, node, ref report } => {
+                let outcome = meta.apply(reshard_job::put_report(name, revision, node, report)).await?;
+                let is_stored = matches!(outcome, Outcome::Txn(TxnOutcome::Done { succeeded: true, .. }));
+                return Ok(CatalogAnswer::Reported(is_stored));
+            }
             ReshardOp::Show => {
-                let obstacle = standby_copy::obstacle(&draft.view, name, &facts.placer);
-                let (name, successor) = (name.to_owned(), draft.view.successor_of(name));
-                CatalogAnswer::Reshard(Box::new(
-                    meta.task.read(move |local| facts_of(local, &name, successor, obstacle)).await,
-                ))
+                // The view comes first, since the job names the new shards from the switch on.
+                let view = Draft::read(meta).await?.view;
+                let group = view.keyspace(name).ok().map(|(keyspace, _)| keyspace.group);
+                let job = reshard_job::read(meta, name)
+                    .await?
+                    .0
+                    .filter(|job| group.is_some_and(|it| it <= job.group));
+                let obstacle = standby_copy::obstacle(&view, name, &facts.placer);
+                let (name, successor) = (name.to_owned(), view.successor_of(name));
+                let facts =
+                    meta.task.read(move |local| facts_of(local, &name, job, successor, obstacle)).await;
+                return Ok(CatalogAnswer::Reshard(Box::new(facts)));
             }
-            ReshardOp::Begin(wanted) => {
-                let keyspace = begin(&mut meta.task, &mut draft, name, wanted, &facts).await?;
-                CatalogAnswer::Created { keyspace, created: true }
-            }
-            ReshardOp::Renew { number, progress } => {
-                let Reshard { old, successor, record, .. } = Reshard::find(&draft.view, name, number)?;
-                draft.unchanged.push((records::keyspace_key(&successor.name), record.mod_revision));
-                draft.writes.push(renewals::renewal(&successor.name, progress));
-                CatalogAnswer::Shown(old)
-            }
-            ReshardOp::Prepare { number, .. } | ReshardOp::Freeze { number }
-                if let reshard = Reshard::find(&draft.view, name, number)?
-                    && reshard.lineage.is_copying =>
-            {
-                if matches!(op, ReshardOp::Prepare { awaits_standby: true, .. })
-                    && has_standby_copy(&draft, &reshard)
-                {
-                    reshard.await_passes_on_standby(&mut meta.task).await?;
-                    // The wait may have outlasted a renewal.
-                    draft = Draft::read(meta).await?;
+            ReshardOp::Begin(contract) => {
+                let (job, revision) = reshard_job::read(meta, name).await?;
+                let mut draft = Draft::read(meta).await?;
+                check_raft(name, &draft.view.keyspace(name)?.0.contract).and(check_raft(name, &contract))?;
+                if job.is_some_and(|job| job.stage.is_running()) {
+                    return Err(already_running(name));
                 }
-                announce_pause(&mut draft, name, number)?;
-                draft.commit(meta).await?;
-                continue;
+                let keyspace = begin(&mut meta.task, &mut draft, name, (contract, false), &facts).await?;
+                draft.unchanged.push((reshard_job::key(name), revision));
+                (CatalogAnswer::Created { keyspace, created: true }, draft)
             }
-            ReshardOp::Prepare { number, .. } => {
-                let reshard = Reshard::find(&draft.view, name, number)?;
-                reshard.await_transactions(&mut meta.task).await?;
-                return Ok(CatalogAnswer::Shown(reshard.old));
+            ReshardOp::Renew { number } => {
+                let mut draft = Draft::read(meta).await?;
+                let Reshard { old, successor, record, .. } = find_restore(&draft, name, number)?;
+                draft.unchanged.push((records::keyspace_key(&successor.name), record.mod_revision));
+                draft.writes.push(renewals::renewal(&successor.name));
+                (CatalogAnswer::Shown(old), draft)
             }
             ReshardOp::Freeze { number } => {
-                let reshard = Reshard::find(&draft.view, name, number)?;
-                // Passes continue during this wait, so their command requests it separately.
-                if !reshard.lineage.is_live {
-                    reshard.await_transactions(&mut meta.task).await?;
-                }
-                let replies = reshard.freeze(&mut meta.task).await.map_err(|problem| match problem.code {
-                    // The reshard is over, so its shards open again.
+                let reshard = find_restore(&Draft::read(meta).await?, name, number)?;
+                let frozen = reshard.freeze(&mut meta.task).await.map_err(|problem| match problem.code {
+                    // The restore is over, so its shards open again.
                     ErrorCode::Conflict => problem,
                     // Other shards may be frozen.
                     _ => Problem { applied: Applied::Unknown, ..problem },
-                })?;
-                let position = |(shard, reply): (u32, &Reply)| {
-                    (reply.receipt.session.seen(reshard.old.group.shard(shard)), revision_of(reply))
-                };
-                CatalogAnswer::Frozen((0..).zip(&replies).map(position).collect())
+                });
+                return frozen.map(CatalogAnswer::Frozen);
             }
             ReshardOp::Switch { number, awaits_standby } => {
-                switch(&mut meta.task, &mut draft, name, number, awaits_standby).await?
+                let mut draft = Draft::read(meta).await?;
+                (switch(&mut meta.task, &mut draft, name, number, awaits_standby).await?, draft)
             }
             ReshardOp::Cancel { number } => {
-                let found = draft.view.successor_of(name);
-                let is_meant = |(info, _): &(KeyspaceInfo, Row)| {
-                    number.is_none_or(|it| info.name == successor_name(name, it))
-                };
-                let Some((successor, record)) = found.filter(is_meant) else {
+                let (job, revision) = reshard_job::read(meta, name).await?;
+                let (job, mut draft) = (job.filter(|job| job.stage.is_running()), Draft::read(meta).await?);
+                let successor = draft.view.successor_of(name);
+                if let Some(job) = job.filter(|job| number.is_none_or(|it| it == job.id || it == job.number))
+                {
+                    types::planted!(if let Some((successor, _)) = &successor
+                        && types::Planted::CancelAfterSwitch.is_planted()
+                    {
+                        let (step, old) = (keyspace::restore::FreezeStep::Thaw, draft.view.keyspace(name)?.0);
+                        let thaw = |shard| Op::Command(step.at(shard, successor.group.create_revision()));
+                        call_shards(&mut meta.task, &old, &SessionToken::default(), thaw).await?;
+                        return Ok(CatalogAnswer::Cancelled(true));
+                    });
+                    let job = ReshardJob { stage: ReshardStage::Cancelled, ended_ms: Some(wall_ms), ..job };
+                    reshard_job::draft_abandonment(&mut draft, &job);
+                } else if let Some((successor, record)) = successor
+                    .filter(|(info, _)| number.is_none_or(|it| info.name == successor_name(name, it)))
+                {
+                    remove(&mut draft, &successor, &record, successor.group);
+                    // A job that has started meanwhile must not lose only its successor.
+                    draft.unchanged.push((reshard_job::key(name), revision));
+                } else {
                     return Ok(CatalogAnswer::Cancelled(false));
-                };
-                types::planted!(if types::Planted::CancelAfterSwitch.is_planted() {
-                    let thaw =
-                        |shard| Op::Command(FreezeStep::Thaw.at(shard, successor.group.create_revision()));
-                    let old = draft.view.keyspace(name)?.0;
-                    call_shards(&mut meta.task, &old, &SessionToken::default(), thaw).await?;
-                    return Ok(CatalogAnswer::Cancelled(true));
-                });
-                remove(&mut draft, &successor, &record, successor.group);
-                CatalogAnswer::Cancelled(true)
+                }
+                (CatalogAnswer::Cancelled(true), draft)
             }
         };
         let Some(view) = draft.commit(meta).await? else { continue };
@@ -144,19 +150,20 @@ pub(super) async fn run(
     }
 }
 
-/// Drafts the end of the phase in which no client notices a live reshard.
-fn announce_pause(draft: &mut Draft, name: &str, number: u64) -> Result<(), Problem> {
-    let Reshard { successor, record, lineage, .. } = Reshard::find(&draft.view, name, number)?;
-    let lineage = Some(Lineage { is_copying: false, ..lineage });
-    let (creation, members) = (records::creation(&record.value), records::first_members(&record.value));
-    let value =
-        records::encode_record(&successor.contract, false, Creation { lineage, ..creation }, &members);
-    draft.put(records::keyspace_key(&successor.name), record.mod_revision, value);
-    Ok(())
+/// The restore with this number. No client runs a phase of a reshard.
+fn find_restore(draft: &Draft, name: &str, number: u64) -> Result<Reshard, Problem> {
+    let found = Reshard::find(&draft.view, name, number)?;
+    if gets_backup(&found.record) { Ok(found) } else { Err(not_a_restore(name)) }
+}
+
+/// The refusal of a restore's request for the successor of a reshard.
+pub fn not_a_restore(name: &str) -> Problem {
+    let message = format!("the cluster itself runs the reshards of keyspace {name}");
+    Problem::not_applied(ErrorCode::Conflict, message, "use `quorate keyspace reshard` of the nodes' release")
 }
 
 /// Whether standby nodes get the new shards.
-fn has_standby_copy(draft: &Draft, reshard: &Reshard) -> bool {
+pub(super) fn has_standby_copy(draft: &Draft, reshard: &Reshard) -> bool {
     let topology = &draft.view.topology;
     let gets_copy =
         |disk: Replica| reshard.successor.contract.is_placed() || topology.keeps_unplaced(disk.node);
@@ -164,13 +171,14 @@ fn has_standby_copy(draft: &Draft, reshard: &Reshard) -> bool {
 }
 
 /// Whether a successor's record is that of a restore.
-fn gets_backup(record: &Row) -> bool {
+pub(super) fn gets_backup(record: &Row) -> bool {
     records::creation(&record.value).lineage.is_some_and(|it| it.origin.is_none())
 }
 
 fn facts_of(
     local: &LocalState<'_>,
     name: &str,
+    job: Option<ReshardJob>,
     successor: Option<(KeyspaceInfo, Row)>,
     standby_obstacle: Option<String>,
 ) -> ReshardFacts {
@@ -181,17 +189,18 @@ fn facts_of(
         let GroupState { revision, keys, bytes, .. } = store.state(group);
         let idempotency_keys = Summary::of(store, group).map_or(0, |summary| summary.keys());
         let stream_bytes = store.segment_bytes(group);
-        (shard, ShardSize { revision, keys, bytes: bytes + stream_bytes, stream_bytes, idempotency_keys })
+        let leases = lease::count(store, group).unwrap_or(0);
+        let streams = stream::passes::totals(store, group).map_or(0, |totals| totals.streams);
+        let bytes = bytes + stream_bytes;
+        (shard, ShardSize { revision, keys, bytes, stream_bytes, idempotency_keys, leases, streams })
     });
     let idempotency_keys_max = limits.caps_idempotency_keys.then_some(limits.idempotency_keys_max);
-    let mut new_groups = local.directory.successor_of(name).into_iter().flat_map(|own| own.groups());
-    let cuts_keys = |group| {
-        idempotency_keys_max
-            .zip(Summary::of(store, group).ok())
-            .is_some_and(|(most, it)| it.cuts_chosen_keys(most))
+    let with_progress = |job: ReshardJob| {
+        let progress = job.progress(&reshard_job::reports(store, &job).unwrap_or_default());
+        (job, progress)
     };
     ReshardFacts {
-        cuts_idempotency_keys: new_groups.any(cuts_keys),
+        job: job.map(with_progress),
         successor: successor.map(|(info, record)| (info, gets_backup(&record))),
         shards: shards.collect(),
         idempotency_keys_max,
@@ -200,27 +209,25 @@ fn facts_of(
 }
 
 /// Drafts the removal of a successor's record, and of the placements of the shards that begin with the group `ended`.
-fn remove(draft: &mut Draft, successor: &KeyspaceInfo, record: &Row, ended: GroupId) {
+pub(super) fn remove(draft: &mut Draft, successor: &KeyspaceInfo, record: &Row, ended: GroupId) {
     draft.unchanged.push((records::keyspace_key(&successor.name), record.mod_revision));
     draft.writes.extend(renewals::removal(&successor.name, ended));
 }
 
-/// Drafts an empty successor. It replaces an earlier successor in one step, so the requests of the earlier copy
-/// find no shards. Frozen shards stay frozen, unless the new reshard is live.
-async fn begin(
+/// Drafts an empty successor, which gets passes if it `is_live`, and otherwise a backup. It replaces an earlier successor
+/// in one step, so the requests of the earlier copy find no shards. Frozen shards stay frozen for a further restore.
+pub(super) async fn begin(
     task: &mut Task,
     draft: &mut Draft,
     name: &str,
-    wanted: SuccessorContract,
+    (contract, is_live): (Contract, bool),
     facts: &PlacingFacts,
 ) -> Result<KeyspaceInfo, Problem> {
     let (old, record) = draft.view.keyspace(name)?;
-    let is_restore = matches!(wanted, SuccessorContract::Restored(_));
-    let is_live = matches!(wanted, SuccessorContract::Live(_));
-    if draft.view.successor_of(name).is_some_and(|(_, earlier)| gets_backup(&earlier) != is_restore) {
+    if draft.view.successor_of(name).is_some_and(|(_, earlier)| gets_backup(&earlier) == is_live) {
         return Err(already_running(name));
     }
-    let contract = contract_after(&old, wanted)?.resolved(draft.view.topology.size());
+    let contract = contract.resolved(draft.view.topology.size());
     let mut members = if contract.is_placed() {
         facts.admit(&contract, &draft.view)?;
         placer::first_members(&draft.view.placer_input(&facts.placer), &contract)
@@ -233,14 +240,13 @@ async fn begin(
         call_shards(task, &old, &SessionToken::default(), |_| Op::Query(Query::Txn(Txn::default()))).await?;
     let highest = |of: fn(&Reply) -> u64| probes.iter().map(of).max().unwrap_or(0);
     let (before, group) = (records::creation(&record.value), old.group);
-    let (origin, revisions_from) = match wanted {
-        SuccessorContract::Moved(_) | SuccessorContract::Live(_) => {
-            let first =
-                task.read(move |local| local.directory.of_group(group).map(|own| own.revisions_from)).await;
-            (before.lineage.and_then(|it| it.origin).or(Some(old.group.0)), first.unwrap_or(0))
-        }
+    let (origin, revisions_from) = if is_live {
+        let first =
+            task.read(move |local| local.directory.of_group(group).map(|own| own.revisions_from)).await;
+        (before.lineage.and_then(|it| it.origin).or(Some(old.group.0)), first.unwrap_or(0))
+    } else {
         // The backup's revisions may be far below those that clients have seen.
-        SuccessorContract::Restored(_) => (None, highest(revision_of) + REVISIONS_SKIPPED),
+        (None, highest(revision_of) + REVISIONS_SKIPPED)
     };
     let mut lineage = Lineage {
         number: draft.view.revision,
@@ -264,18 +270,6 @@ async fn begin(
     }
     let fixed_replicas = contract.replicas.filter(|_| contract.is_placed());
     Ok(KeyspaceInfo { name: hidden, group: old.group, version: 1, contract, fixed_replicas })
-}
-
-fn contract_after(old: &KeyspaceInfo, wanted: SuccessorContract) -> Result<Contract, Problem> {
-    match wanted {
-        SuccessorContract::Moved(to) | SuccessorContract::Live(to) => {
-            check_movable(&old.name, &old.contract)?;
-            Ok(Contract { shards: to.shards, hash: to.hash, ..old.contract })
-        }
-        SuccessorContract::Restored(new) => {
-            check_raft(&old.name, &old.contract).and(check_raft(&old.name, &new)).map(|()| new)
-        }
-    }
 }
 
 fn check_raft(name: &str, contract: &Contract) -> Result<(), Problem> {
@@ -304,7 +298,7 @@ pub fn check_movable(name: &str, contract: &Contract) -> Result<(), Problem> {
     ))
 }
 
-/// Drafts the record that gives the name to the new shards. Each node erases the old shards once it has that record.
+/// Opens the new shards of a restore, and drafts the switch to them.
 async fn switch(
     task: &mut Task,
     draft: &mut Draft,
@@ -316,33 +310,27 @@ async fn switch(
     if records::creation(&record.value).lineage.is_some_and(|lineage| lineage.number == number) {
         return Ok(CatalogAnswer::Altered { keyspace, changes: Vec::new() });
     }
-    let reshard = Reshard::find(&draft.view, name, number)?;
-    let is_complete = !reshard.lineage.is_copying && {
-        let mut session = SessionToken::default();
-        let frozen = reshard.call(task, FreezeStep::Freeze, &session).await?;
-        // The new shards inherit the old shards' dependencies on other keyspaces.
-        frozen.iter().for_each(|it| session.join(&it.receipt.session));
-        session.retain(|group| group.create_revision() != keyspace.group.create_revision());
-        reshard.open(task, &frozen, &session).await?
-    };
-    if !is_complete {
-        let message = format!("the new shards of keyspace {name} lack a complete copy");
-        return Err(Problem::not_applied(
-            ErrorCode::Conflict,
-            message,
-            "finish the copy, or cancel the reshard",
-        ));
-    }
+    let reshard = find_restore(draft, name, number)?;
+    reshard.open(task).await?;
     if awaits_standby && has_standby_copy(draft, &reshard) {
         await_standby(task, name, reshard.successor.group).await?;
     }
-    let Reshard { successor, record: hidden, .. } = reshard;
-    draft.put(records::keyspace_key(name), record.mod_revision, records::switched(&successor, &hidden));
-    remove(draft, &successor, &hidden, keyspace.group);
-    pins::move_leaders(draft, &keyspace, &successor);
-    let changes = keyspace.contract.differences(&successor.contract);
+    let (changes, successor) =
+        (keyspace.contract.differences(&reshard.successor.contract), reshard.successor.clone());
+    draft_switch(draft, reshard);
     let keyspace = KeyspaceInfo { name: keyspace.name, version: keyspace.version + 1, ..successor };
     Ok(CatalogAnswer::Altered { keyspace, changes })
+}
+
+/// Drafts the record that gives the name to the new shards. Each node erases the old shards once it has that record.
+pub(super) fn draft_switch(draft: &mut Draft, Reshard { old, successor, record, lineage }: Reshard) {
+    draft.put(
+        records::keyspace_key(&old.name),
+        lineage.replaced_revision,
+        records::switched(&successor, &record),
+    );
+    remove(draft, &successor, &record, old.group);
+    pins::move_leaders(draft, &old, &successor);
 }
 
 /// The refusal of a command that would end another command's reshard or restore.
@@ -350,8 +338,6 @@ pub fn already_running(name: &str) -> Problem {
     Problem::not_applied(
         ErrorCode::Conflict,
         format!("a reshard or restore of keyspace {name} is running"),
-        format!(
-            "wait for its end; if its command has stopped, wait a minute or run `quorate keyspace reshard {name} --cancel`"
-        ),
+        format!("wait for its end, or run `quorate keyspace reshard {name} --cancel`"),
     )
 }

@@ -1,9 +1,7 @@
 //! The requests of a [reshard's](super::reshard) phases to the old and the new shards, and their waits.
 
 use keyspace::{
-    Command, Outcome, Query, QueryAnswer, Restore,
-    reshard::passes::{PassStep, StepVerdict},
-    restore::FreezeStep,
+    Command, Outcome, Query, QueryAnswer, Restore, reshard::passes::PassStep, restore::FreezeStep,
 };
 use storage::Row;
 use types::{
@@ -24,6 +22,10 @@ use crate::{
 const TRANSACTIONS_WAIT_MS: u64 = 10_000;
 /// Interval at which a phase repeats its question, in milliseconds.
 const ASK_EVERY_MS: u64 = 10;
+
+/// The operator's choices if the standby side cannot store the new shards.
+pub const STANDBY_NEXT_STEP: &str =
+    "repair the standby side, which `quorate status` shows, or run the command with --without-standby";
 
 /// A reshard that has begun, and can still succeed.
 pub(super) struct Reshard {
@@ -50,7 +52,7 @@ impl Reshard {
     /// Waits for the end of Kafka's open transactions. The leader of shard 0 refuses new transactions meanwhile.
     pub async fn await_transactions(&self, task: &mut Task) -> Result<(), Problem> {
         let (until_ms, mut after) = (task.now_ms() + TRANSACTIONS_WAIT_MS.min(task.left_ms() / 2), None);
-        while self.lineage.origin.is_some() && task.now_ms() < until_ms {
+        while task.now_ms() < until_ms {
             let query = Op::Query(Query::Stream(stream::Query::Transactions { after: after.clone() }));
             // A shard that is frozen already refuses the query.
             let Ok(Reply { body: ReplyBody::Answer(QueryAnswer::Stream { result, .. }), .. }) =
@@ -70,39 +72,45 @@ impl Reshard {
         Ok(())
     }
 
-    /// Freezes all old shards. Returns an answer of each from after the last change of its data.
-    pub async fn freeze(&self, task: &mut Task) -> Result<Vec<Reply>, Problem> {
+    /// Freezes all old shards. Returns for each a log index after its last change, and its last revision.
+    pub async fn freeze(&self, task: &mut Task) -> Result<Vec<(u64, u64)>, Problem> {
         // A frozen shard decides nothing. It forgets a decision only when all shards have applied their parts.
         let session = SessionToken::default();
         while !self.call(task, FreezeStep::Freeze, &session).await?.iter().all(is_complete) {
             task.pause(ASK_EVERY_MS).await;
         }
         // A shard may have answered before it applied its part of another shard's decision.
-        self.call(task, FreezeStep::Freeze, &session).await
+        let replies = self.call(task, FreezeStep::Freeze, &session).await?;
+        let position = |(shard, reply): (u32, &Reply)| {
+            (reply.receipt.session.seen(self.old.group.shard(shard)), revision_of(reply))
+        };
+        Ok((0..).zip(&replies).map(position).collect())
     }
 
-    /// Opens the new shards, which inherit the dependencies in `session`. Returns whether all have a complete copy of the
-    /// old shards, whose answers to the freeze are `frozen`.
-    pub async fn open(
-        &self,
-        task: &mut Task,
-        frozen: &[Reply],
-        session: &SessionToken,
-    ) -> Result<bool, Problem> {
-        if self.lineage.is_live {
-            let step = PassStep::Open { revisions: frozen.iter().map(revision_of).collect() };
+    /// Opens the new shards, if all have a complete copy. Returns the revisions of the frozen shards.
+    pub async fn open(&self, task: &mut Task) -> Result<Vec<u64>, Problem> {
+        let mut session = SessionToken::default();
+        let frozen = self.call(task, FreezeStep::Freeze, &session).await?;
+        // The new shards inherit the old shards' dependencies on other keyspaces.
+        frozen.iter().for_each(|it| session.join(&it.receipt.session));
+        session.retain(|group| group.create_revision() != self.old.group.create_revision());
+        let revisions = Vec::from_iter(frozen.iter().map(revision_of));
+        let opened = if self.lineage.is_live {
+            let step = PassStep::Open { revisions: revisions.clone() };
             let open = |shard| Op::Command(Command::Restore { shard, restore: Restore::Pass(step.clone()) });
-            let is_open = |reply: &Reply| match &reply.body {
-                ReplyBody::Outcome(outcome) => StepVerdict::of(outcome) == StepVerdict::Applied,
-                _ => false,
-            };
-            return Ok(call_shards(task, &self.successor, session, open).await?.iter().all(is_open));
+            call_shards(task, &self.successor, &session, open).await?
+        } else {
+            self.call(task, FreezeStep::Open, &session).await?
+        };
+        if !opened.iter().all(is_complete) {
+            let message = format!("the new shards of keyspace {} lack a complete copy", self.old.name);
+            return Err(Problem::not_applied(
+                ErrorCode::Conflict,
+                message,
+                "finish the copy, or cancel the reshard",
+            ));
         }
-        let (opened, first) =
-            (self.call(task, FreezeStep::Open, session).await?, records::creation(&self.record.value));
-        let has_data =
-            |reply: &Reply| self.lineage.origin.is_none() || revision_of(reply) > first.revisions_from;
-        Ok(opened.iter().all(|reply| is_complete(reply) && has_data(reply)))
+        Ok(revisions)
     }
 
     /// Waits until the standby side has stored the entries that the new shards have now, so that the pause need not.
@@ -126,7 +134,7 @@ impl Reshard {
         }
     }
 
-    pub async fn call(
+    async fn call(
         &self,
         task: &mut Task,
         step: FreezeStep,
@@ -209,7 +217,6 @@ fn standby_lags(name: &str) -> Problem {
 }
 
 pub(crate) fn is_over(name: &str) -> Problem {
-    let message =
-        format!("this reshard of keyspace {name} was cancelled, or another command has taken it over");
+    let message = format!("this reshard of keyspace {name} was cancelled, or has begun again");
     Problem::not_applied(ErrorCode::Conflict, message, "`quorate status` shows whether a reshard is running")
 }

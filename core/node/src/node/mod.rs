@@ -14,7 +14,7 @@
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
 //! | `keyspaces` | start and stop of groups |
 //! | `replicas` | start, report and erasure of the replicas of placed shards |
-//! | `reshards` | the senders of live reshards |
+//! | `reshards` | the jobs and the senders of reshards |
 //! | `topology` | nodes that join and leave |
 //! | `placer` | the facts for the placer, and the writes of its steps |
 //! | `standby` | the cuts of the standby side, and the checkpoints that wait for them |
@@ -58,7 +58,7 @@ use types::{GroupId, Now, Topology};
 
 use crate::{
     api::{Fatal, NodeConfig, NodeEvent, Op, Output, Request, participation::Participation},
-    catalog::Catalog,
+    catalog::{Catalog, reshard_job::driver::ReshardDriver},
     clock::NodeClock,
     commit::{Ledger, copies::RequestCopies},
     degrade::{self, Fallback},
@@ -101,6 +101,7 @@ pub struct Node {
     copiers: Copiers,
     dispatchers: Dispatchers,
     senders: Senders,
+    reshard_driver: ReshardDriver,
     engines: Engines,
     disk: Disk,
     /// `None` until the driver starts the scrub.
@@ -146,6 +147,7 @@ impl Node {
             streams: StreamRouting::default(),
             copiers: Copiers::default(),
             senders: Senders::default(),
+            reshard_driver: ReshardDriver::default(),
             dispatchers: Dispatchers::default(),
             failures: Vec::new(),
             engines: Engines::new(now, config.node, boot, &store)?,

@@ -53,6 +53,7 @@ impl Node {
             self.route(now)?;
             self.poll_raft(now)?;
         }
+        self.drive_reshards(now)?;
         for _ in 0..TASK_ROUNDS_MAX {
             if !self.poll_tasks(now)? {
                 break;

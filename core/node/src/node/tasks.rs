@@ -5,7 +5,12 @@ use types::{GroupId, Now, Problem};
 
 use super::{Node, arrivals::needs_keyspace};
 use crate::{
-    api::{Op, Request, background::BackgroundStep, catalog::CatalogOp, placer::PlacerOp},
+    api::{
+        Op, Request,
+        background::BackgroundStep,
+        catalog::{CatalogOp, ReshardOp},
+        placer::PlacerOp,
+    },
     catalog::{
         records::Creation,
         requests::{self, ArrivalFacts},
@@ -133,13 +138,16 @@ impl Node {
 
     /// Collects only the facts about nodes and shards that an operation needs, since they cost a pass over all groups.
     fn arrival_facts(&self, now: Now, name: &str, op: &CatalogOp) -> ArrivalFacts {
-        let mut facts = ArrivalFacts::default();
+        let mut facts = ArrivalFacts { wall_ms: now.wall_ms, ..ArrivalFacts::default() };
         if matches!(op, CatalogOp::Topology(_) | CatalogOp::Placer(PlacerOp::Place { .. })) {
             facts.nodes = self.change_facts(now);
         }
         if matches!(
             op,
-            CatalogOp::Placer(_) | CatalogOp::Create(_) | CatalogOp::Reshard(_) | CatalogOp::Topology(_)
+            CatalogOp::Placer(_)
+                | CatalogOp::Create(_)
+                | CatalogOp::Reshard(ReshardOp::Show | ReshardOp::Begin(_))
+                | CatalogOp::Topology(_)
         ) {
             facts.placer = self.placer_facts(now);
         }

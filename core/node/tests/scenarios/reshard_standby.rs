@@ -1,11 +1,8 @@
-//! The nodes tell a reshard's command whether the standby side can store the new shards.
+//! The nodes know whether the standby side can store the new shards.
 
-use node::{
-    CatalogAnswer, CatalogOp, Op, PlacerOp, ReplyBody,
-    catalog::{ReshardOp, SuccessorContract},
-};
+use node::{CatalogAnswer, CatalogOp, Op, PlacerOp, ReplyBody, catalog::ReshardOp};
 use types::{
-    Contract, Limits, NodeId, Sharding,
+    Contract, Limits, NodeId,
     contract::Placement,
     topology::{NodeAddresses, TopologyChange},
 };
@@ -17,12 +14,15 @@ const AT: NodeId = NodeId(0);
 /// Time after which a killed node counts as unreachable, in milliseconds.
 const SILENCE_MS: u64 = 2_500;
 
+fn placed() -> Contract {
+    Contract { placement: Placement::Balanced, replicas: Some(3), ..Contract::default() }
+}
+
 /// A cluster with the balanced keyspace `placed`, and standby nodes from 3 on. `are_data` has the role of each.
 pub fn with_standby(are_data: &[bool]) -> Cluster {
     let mut cluster = Cluster::new(3, Limits::default());
     cluster.elect();
-    let contract = Contract { placement: Placement::Balanced, replicas: Some(3), ..Contract::default() };
-    call(&mut cluster, AT, "placed", Op::Catalog(CatalogOp::Create(contract))).unwrap();
+    call(&mut cluster, AT, "placed", Op::Catalog(CatalogOp::Create(placed()))).unwrap();
     for (node, &is_data) in (3..).map(NodeId).zip(are_data) {
         let addresses = NodeAddresses { peer: Some(format!("node{node}:7500")), ..NodeAddresses::default() };
         let change = TopologyChange::AddStandby { node, addresses, is_data, invitation: INVITATION };
@@ -63,7 +63,7 @@ fn only_the_standby_nodes_that_get_a_copy_count() {
 #[test]
 fn a_new_shard_needs_a_majority_of_its_own_standby_replicas() {
     let mut cluster = with_standby(&[true; 5]);
-    let begin = ReshardOp::Begin(SuccessorContract::Moved(Sharding::ONE));
+    let begin = ReshardOp::Begin(placed());
     let (successor, _) = created(call(&mut cluster, AT, "placed", Op::Catalog(CatalogOp::Reshard(begin))));
     let holders = |cluster: &Cluster| {
         Vec::from_iter(

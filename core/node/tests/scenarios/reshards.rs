@@ -2,22 +2,117 @@
 
 use keyspace::{
     Command, LeaseAnswer, LeaseCommand, LeaseQuery, LockWait, Query, QueryAnswer, Restore,
+    reshard::passes::{PassStep, SenderProgress, StepVerdict},
     restore::REVISIONS_SKIPPED,
 };
 use node::{
-    Acquire, CatalogAnswer, CatalogOp, KeyspaceInfo, LockLease, Op, ReplyBody,
-    catalog::{ReshardOp, SuccessorContract},
+    Acquire, CatalogOp, KeyspaceInfo, LockLease, Op, ReplyBody,
+    catalog::{ReshardJob, ReshardOp, ReshardSettings, ReshardStage, SenderReport, reshard_job},
+    sender_duty::SenderDuty,
+    senders::{PassOrder, ShardContents},
 };
-use types::{Applied, GroupId, LeaseId, Limits, NodeId, Sharding, shard::split_successor};
+use types::{
+    Applied, Contract, ErrorCode, GroupId, LeaseId, Limits, NodeId, Problem, Sharding,
+    shard::{split_successor, successor_name},
+};
 
 use super::{
     keyspaces::{call, created},
     recovery::recover,
 };
-use crate::cluster::{Cluster, put};
+use crate::cluster::{Cluster, get, put};
 
-/// A reshard that has paused the keyspace `default`.
+/// A reshard of the keyspace `default`, with the work of its senders.
 pub struct Reshard {
+    at: NodeId,
+    duties: Vec<(NodeId, SenderDuty)>,
+}
+
+fn phase(op: ReshardOp) -> Op {
+    Op::Catalog(CatalogOp::Reshard(op))
+}
+
+/// Completes the work of an order, as a server does.
+fn work(
+    cluster: &mut Cluster,
+    node: NodeId,
+    order: &PassOrder,
+) -> Result<(SenderProgress, ShardContents), Problem> {
+    let now = cluster.now;
+    let mut loan = cluster.machines.get_mut(&node).unwrap().node.lend_sender(now, order)?;
+    while !loan.sender().progress().is_done {
+        loan.sender().work(1_000, 64).unwrap();
+        let clock_ms = loan.clock_ms;
+        for (shard, batch) in loan.sender().batches(clock_ms, 64) {
+            let op = Op::Command(Command::Restore { shard, restore: Restore::Pass(PassStep::Batch(batch)) });
+            let outcome = call(cluster, node, &loan.successor, op)?.body.into_outcome()?;
+            assert_eq!(StepVerdict::of(&outcome), StepVerdict::Applied);
+            loan.sender().confirm(shard);
+        }
+    }
+    Ok((loan.sender().progress(), loan.contents))
+}
+
+impl Reshard {
+    fn start(cluster: &mut Cluster, at: NodeId, shards: u32) -> Reshard {
+        call(cluster, at, "default", phase(ReshardOp::Start(ReshardSettings::new(Sharding::xxh3(shards)))))
+            .unwrap();
+        Reshard { at, duties: Vec::new() }
+    }
+
+    /// Starts a reshard, and runs it until the keyspace is paused.
+    pub fn freeze(cluster: &mut Cluster, at: NodeId, shards: u32) -> Reshard {
+        let mut reshard = Reshard::start(cluster, at, shards);
+        reshard.run_to(cluster, ReshardStage::LastPass);
+        reshard
+    }
+
+    /// Runs the reshard to its end.
+    pub fn switch(mut self, cluster: &mut Cluster) {
+        self.run_to(cluster, ReshardStage::Done);
+        cluster.run_ms(500);
+    }
+
+    fn job(&self, cluster: &Cluster) -> ReshardJob {
+        cluster.machines[&self.at].node.reshard_jobs().pop().expect("the node follows the start")
+    }
+
+    /// Does the senders' work until the job has this stage, and none of that stage's work.
+    fn run_to(&mut self, cluster: &mut Cluster, stage: ReshardStage) -> ReshardJob {
+        for _ in 0..2_000 {
+            cluster.run_ms(20);
+            let (job, now_ms) = (self.job(cluster), cluster.now.mono_ms);
+            if job.stage == stage {
+                return job;
+            }
+            self.duties
+                .retain_mut(|(node, duty)| cluster.machines.contains_key(node) && duty.follow(&job, now_ms));
+            if self.duties.is_empty() {
+                let duty =
+                    |node: &NodeId| Some((*node, SenderDuty::new(&job, *node, (now_ms, 256), now_ms)?));
+                self.duties = cluster.machines.keys().filter_map(duty).collect();
+            }
+            for (node, duty) in &mut self.duties {
+                for order in duty.orders(cluster.now.mono_ms) {
+                    let result = work(cluster, *node, &order);
+                    duty.note(&order, result, cluster.now.mono_ms);
+                }
+                if let Some(report) = duty.report(cluster.now.mono_ms) {
+                    let op = reshard_job::report_request(&job, *node, report.clone()).op;
+                    let answer =
+                        call(cluster, *node, "default", op).and_then(|reply| reply.body.into_catalog());
+                    if answer.and_then(|answer| answer.into_reported()) == Ok(true) {
+                        duty.confirm(report, cluster.now.mono_ms);
+                    }
+                }
+            }
+        }
+        panic!("the reshard does not reach {stage:?}: {:?}", self.job(cluster));
+    }
+}
+
+/// A restore into other shards that has paused the keyspace `default`. Its client decides how long the pause lasts.
+struct Replacement {
     at: NodeId,
     successor: KeyspaceInfo,
     number: u64,
@@ -25,18 +120,19 @@ pub struct Reshard {
     revision: u64,
 }
 
-fn phase(op: ReshardOp) -> Op {
-    Op::Catalog(CatalogOp::Reshard(op))
-}
-
-impl Reshard {
-    pub fn freeze(cluster: &mut Cluster, at: NodeId, shards: u32) -> Reshard {
-        let begin = phase(ReshardOp::Begin(SuccessorContract::Moved(Sharding::xxh3(shards))));
+impl Replacement {
+    fn freeze(cluster: &mut Cluster, at: NodeId, shards: u32) -> Replacement {
+        let begin = phase(ReshardOp::Begin(Contract { shards, ..Contract::default() }));
         let (successor, _) = created(call(cluster, at, "default", begin));
         let (_, number) = split_successor(&successor.name).unwrap();
         let frozen = call(cluster, at, "default", phase(ReshardOp::Freeze { number })).unwrap().body;
-        let ReplyBody::Catalog(CatalogAnswer::Frozen(old)) = frozen else { panic!("{frozen:?}") };
-        Reshard { at, successor, number, revision: old.iter().map(|(_, revision)| *revision).max().unwrap() }
+        let old = frozen.into_catalog().unwrap().into_frozen().unwrap();
+        Replacement {
+            at,
+            successor,
+            number,
+            revision: old.iter().map(|(_, revision)| *revision).max().unwrap(),
+        }
     }
 
     fn copy(&self, cluster: &mut Cluster, restore: &Restore) {
@@ -51,18 +147,79 @@ impl Reshard {
     }
 
     /// Switches to new shards without keys.
-    pub fn switch(self, cluster: &mut Cluster) {
+    fn switch(self, cluster: &mut Cluster) {
         self.begin_copy(cluster);
         self.copy(cluster, &Restore::End);
-        call(
-            cluster,
-            self.at,
-            "default",
-            phase(ReshardOp::Switch { number: self.number, awaits_standby: true }),
-        )
-        .unwrap();
+        let switch = phase(ReshardOp::Switch { number: self.number, awaits_standby: true });
+        call(cluster, self.at, "default", switch).unwrap();
         cluster.run_ms(500);
     }
+}
+
+fn has_key(cluster: &mut Cluster, at: NodeId, key: &str) -> bool {
+    cluster.call(at, get(key)).unwrap().body.into_row().unwrap().is_some()
+}
+
+#[test]
+fn a_reshard_ends_although_the_leader_of_the_meta_group_is_killed_in_any_stage() {
+    use ReshardStage::{CatchingUp, Closing, Comparing, Copying, Done, LastPass, Settling};
+    for stage in [Copying, Comparing, CatchingUp, Settling, LastPass, Closing] {
+        let mut cluster = Cluster::new(3, Limits::default());
+        cluster.elect();
+        let (leader, _) = cluster.machines[&NodeId(0)].node.leader_of(GroupId::META).unwrap();
+        let at = NodeId((leader.0 + 1) % 3);
+        cluster.call(at, put("k", "1")).unwrap();
+        let mut reshard = Reshard::start(&mut cluster, at, 2);
+        let was_sender = reshard.run_to(&mut cluster, stage).senders.contains(&leader);
+        cluster.kill(leader);
+        let job = reshard.run_to(&mut cluster, Done);
+        assert_eq!(job.attempt, 1 + u32::from(was_sender), "{stage:?}: {job:?}");
+        cluster.run_ms(2_000);
+        assert!(has_key(&mut cluster, at, "k"));
+    }
+}
+
+#[test]
+fn passes_that_do_not_get_shorter_slow_the_writes_more_and_more() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let at = cluster.elect();
+    let mut reshard = Reshard::start(&mut cluster, at, 2);
+    let (mut job, mut delays) = (reshard.run_to(&mut cluster, ReshardStage::Copying), Vec::new());
+    while job.stage == ReshardStage::Copying {
+        assert!(job.passes < 20, "{job:?}");
+        delays.push((job.is_urgent(), job.pace.write_delay_ms()));
+        let (number, round) = (job.number, job.round);
+        let report =
+            SenderReport { number, round, took_ms: Some(2_000), rows: 50_000, ..SenderReport::default() };
+        call(&mut cluster, at, "default", reshard_job::report_request(&job, job.senders[0], report).op)
+            .unwrap();
+        cluster.run_ms(100);
+        job = reshard.job(&cluster);
+    }
+    delays.dedup();
+    assert_eq!(delays[0], (false, 0));
+    assert_eq!(delays[1..], [0, 40, 80, 180, 380, 780].map(|delay_ms| (true, delay_ms)));
+    assert_eq!(job.stage, ReshardStage::Comparing);
+}
+
+#[test]
+fn a_cancelled_reshard_keeps_its_outcome_and_loses_its_shards() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let at = cluster.elect();
+    cluster.call(at, put("k", "1")).unwrap();
+    let reshard = Reshard::freeze(&mut cluster, at, 2);
+    let job = reshard.job(&cluster);
+    for op in [
+        ReshardOp::Switch { number: job.number, awaits_standby: false },
+        ReshardOp::Begin(Contract::default()),
+    ] {
+        assert_eq!(call(&mut cluster, at, "default", phase(op)).unwrap_err().code, ErrorCode::Conflict);
+    }
+    call(&mut cluster, at, "default", phase(ReshardOp::Cancel { number: Some(job.id) })).unwrap();
+    cluster.run_ms(500);
+    assert_eq!(reshard.job(&cluster).stage, ReshardStage::Cancelled);
+    assert_eq!(cluster.machines[&at].node.known_keyspace_group(&successor_name("default", job.number)), None);
+    assert!(has_key(&mut cluster, at, "k"));
 }
 
 #[test]
@@ -74,15 +231,15 @@ fn a_recovery_opens_a_shard_whose_copy_was_lost_and_its_numbers_grow() {
         for shards in [1, 2].repeat(6) {
             Reshard::freeze(&mut cluster, at, shards).switch(&mut cluster);
         }
-        let reshard = Reshard::freeze(&mut cluster, at, 1);
+        let restore = Replacement::freeze(&mut cluster, at, 1);
         if has_begun {
-            reshard.begin_copy(&mut cluster);
+            restore.begin_copy(&mut cluster);
         }
-        let group = reshard.successor.group;
+        let group = restore.successor.group;
         let (leader, _) = cluster.machines[&at].node.leader_of(group).unwrap();
         let survivor = (0..3).map(NodeId).find(|node| ![at, leader].contains(node)).unwrap();
         cluster.deaf = Some((survivor, group));
-        reshard.switch(&mut cluster);
+        restore.switch(&mut cluster);
         let before = cluster.call(at, put("k", "1")).unwrap().receipt;
         recover(&mut cluster, &[survivor]);
         let after = cluster.call(survivor, put("k", "2")).unwrap().receipt;
@@ -115,7 +272,7 @@ fn a_waiter_that_a_pause_interrupts_leaves_no_place_or_says_so() {
         }
         cluster.call(at, acquire(LockLease::Lease(first))).unwrap();
         let waiter = cluster.ask(at, acquire(under), 5_000);
-        Reshard::freeze(&mut cluster, at, 2);
+        Replacement::freeze(&mut cluster, at, 2);
         cluster.run_ms(15_000);
         assert_eq!(cluster.answer(at, waiter).unwrap().as_ref().unwrap_err().applied, applied);
         call(&mut cluster, at, "default", phase(ReshardOp::Cancel { number: None })).unwrap();

@@ -502,6 +502,8 @@ catalogue! {
     SwitchSkipsComparison,
     /// The time of a reshard's pause counts for the leases in the new shards.
     PauseCostsLeases,
+    /// A new leader of the meta group does not continue the reshards that an earlier leader has begun.
+    NewLeaderDropsReshard,
     /// A producer continues its Kafka transaction after a restore has removed the first records.
     RestoreKeepsTransaction,
     /// A section of a restore ends `not_applied` after some of its steps took effect.

@@ -59,7 +59,7 @@ const IN_ORDER: Parameter = Parameter::header(
 const RESHARD: Parameter = Parameter::query(
     "reshard",
     crate::route::parameters::positive,
-    "Restore into the hidden shards of this reshard.",
+    "Restore into the hidden shards with this number.",
 );
 const FORMAT_WANTED: Parameter = Parameter::query(
     "format",
@@ -221,10 +221,14 @@ async fn restore(
         }));
     }
     let (node, keyspace) = match reshard {
-        Some(number) => (
-            node.under(vec![Need::Admin(keyspace.clone().into())]),
-            types::shard::successor_name(&keyspace, number),
-        ),
+        Some(number) => {
+            let successor = types::shard::successor_name(&keyspace, number);
+            // Only the shards of a reshard continue the data of other shards.
+            if node.first_group(&successor).is_some_and(|first| node.origin(first) != first) {
+                return Err(node::catalog::reshard::not_a_restore(&keyspace).into());
+            }
+            (node.under(vec![Need::Admin(keyspace.clone().into())]), successor)
+        }
         None => (node, keyspace),
     };
     let node = ServerCalls::new(node);

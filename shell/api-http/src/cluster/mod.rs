@@ -56,7 +56,7 @@ async fn show(state: RequestState, uri: Uri) -> Result<Json<ClusterStatus>, Http
     let status = node.status().await?;
     params::Query::of(&uri)?.end("none")?;
     let upgrade = upgrade::in_body(status.upgrade.clone());
-    let reshards = Vec::from_iter(status.reshards.iter().map(keyspaces::passes::status));
+    let reshards = Vec::from_iter(status.reshards.iter().map(keyspaces::reshard_report::status));
     let (shards, own_view) = (status.shards.clone(), status.conditions.clone());
     let snapshot = state.api.peer_samples.gather(&state.api, &node, status).await;
     let Nodes { nodes, changing, progress, .. } = nodes::known(&state, TOPOLOGY_WAIT).await?;

@@ -1,27 +1,23 @@
-//! The phases of a reshard, which `quorate keyspace reshard` requests.
+//! The routes of reshards, and the phases of a restore into other shards, which `quorate restore` requests.
 
-use access::Need;
 use axum::{
     Json,
     body::Body,
     http::{HeaderMap, Method, Uri},
 };
-use gateway::{Scope, bound_clients::BoundKind};
-use node::{
-    CatalogAnswer, CatalogOp, KeyspaceInfo,
-    catalog::{ReshardOp, ShardSize, SuccessorContract},
-};
+use gateway::Scope;
+use node::{CatalogAnswer, CatalogOp, KeyspaceInfo, catalog::ReshardOp};
 use quorate_api::{
     keyspaces as api,
     reshard::{
-        FrozenShard, FrozenShards, PassReport, PassRequest, ReplicaSize, Reshard, ReshardCancelled,
-        ReshardProgress, ReshardState,
+        FrozenShard, FrozenShards, Reshard, ReshardCancelled, ReshardJob, ReshardPlan, ReshardRequest,
+        ReshardState,
     },
 };
 use tokio::time::Instant;
-use types::{Contract, shard::split_successor};
+use types::shard::split_successor;
 
-use super::{CONTRACT_BYTES_MAX, described, parse, passes};
+use super::{CONTRACT_BYTES_MAX, described, parse, reshard_plan, reshard_report};
 use crate::{
     HttpProblem, RequestState, body, params, path,
     route::{
@@ -30,15 +26,14 @@ use crate::{
     },
 };
 
-const NUMBER: Parameter = Parameter::query("reshard", positive, "The number of the reshard.");
+const NUMBER: Parameter =
+    Parameter::query("reshard", positive, "The ID of the reshard, or the number of the restore.");
 const REQUIRED_NUMBER: Parameter = NUMBER.required();
 const RESTORE: Parameter = Parameter::query(
     "restore",
     flag,
-    "Whether the new shards get a backup. The body is then their whole contract, and otherwise only `shards` and `hash`.",
+    "Must be true: the new shards get a backup. A reshard has its own route.",
 );
-const LIVE: Parameter =
-    Parameter::query("live", flag, "Whether the nodes copy the data in passes, while the keyspace serves.");
 const WITHOUT_STANDBY: Parameter = Parameter::query(
     "without_standby",
     flag,
@@ -49,52 +44,44 @@ const WITHOUT_STANDBY: Parameter = Parameter::query(
 pub(super) fn routes() -> Vec<Route> {
     let path = "/v1/keyspaces/{keyspace}/reshard";
     let changing = |route: Route| route.errors(WRITE_ERRORS).errors(&[409]).not_in_batches();
-    let showing = "Show a keyspace's running reshard, and this node's facts for planning a reshard";
-    let beginning = "Begin a reshard: create hidden, empty shards, in place of those of an unfinished reshard. The \
-                     command `quorate keyspace reshard` sends this request and the following requests";
+    let showing = "Show a keyspace's running or last reshard, and this node's facts for planning a reshard";
+    let previewing =
+        "Show the time, the disk space, the effects and the obstacles of a reshard. Nothing is changed";
+    let starting = "Start a reshard, which the cluster then runs by itself. The request is refused if the reshard cannot \
+                    finish, or would break clients. It shows a running reshard to the same shards";
+    let beginning = "Begin a restore into other shards: create hidden, empty shards. The command `quorate restore` sends \
+                     this request, and those that renew, freeze and switch";
+    let renewing =
+        "Keep a restore into other shards running. The nodes cancel it after a minute without this request";
     let (freezing, switching) = (
-        "Pause a keyspace until its reshard ends",
-        "Give a keyspace's name to its new shards, and erase the old shards",
+        "Pause a keyspace until its restore into other shards ends",
+        "Give a keyspace's name to the hidden shards of a restore, and erase the old shards",
     );
+    let (plan_path, start_path) =
+        ("/v1/keyspaces/{keyspace}/reshard/plan", "/v1/keyspaces/{keyspace}/reshard/start");
     vec![
         Route::new(Method::GET, path, show, "showReshard", showing)
             .parameters(&[KEYSPACE, DEADLINE])
             .response(200, Content::json::<ReshardState>("The state."))
             .errors(READ_ERRORS)
             .not_in_batches(),
+        Route::new(Method::POST, plan_path, reshard_plan::preview, "planReshard", previewing)
+            .parameters(&[KEYSPACE, DEADLINE])
+            .body(Content::json::<ReshardRequest>("The new shards."))
+            .response(200, Content::json::<ReshardPlan>("The preview."))
+            .errors(WRITE_ERRORS)
+            .not_in_batches(),
+        changing(Route::new(Method::POST, start_path, reshard_plan::start, "startReshard", starting))
+            .parameters(&[KEYSPACE, DEADLINE])
+            .body(Content::json::<ReshardRequest>("The new shards."))
+            .response(200, Content::json::<ReshardJob>("The reshard runs.")),
         changing(Route::new(Method::POST, path, begin, "beginReshard", beginning))
-            .parameters(&[KEYSPACE, RESTORE, LIVE, DEADLINE])
-            .body(Content::json::<api::Contract>("The settings of the new shards."))
+            .parameters(&[KEYSPACE, RESTORE, DEADLINE])
+            .body(Content::json::<api::Contract>("The contract of the new shards."))
             .response(200, Content::json::<Reshard>("The new shards exist.")),
-        changing(Route::new(
-            Method::PUT,
-            path,
-            renew,
-            "renewReshard",
-            "Keep a reshard running. The nodes cancel it after a minute without this request",
-        ))
-        .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
-        .optional_body(Content::json::<ReshardProgress>("The progress of a live reshard, for the status."))
-        .response(200, Content::json::<api::Keyspace>("The keyspace with its old shards.")),
-        changing(Route::new(
-            Method::POST,
-            "/v1/keyspaces/{keyspace}/reshard/passes",
-            passes::work,
-            "continuePass",
-            "Let this node work on one old shard of a live reshard, for up to half a second",
-        ))
-        .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
-        .optional_body(Content::json::<PassRequest>("The shard and its next work."))
-        .response(200, Content::json::<PassReport>("The state of the work.")),
-        changing(Route::new(
-            Method::POST,
-            "/v1/keyspaces/{keyspace}/reshard/prepare",
-            prepare,
-            "preparePause",
-            "Announce the pause of a live reshard, and wait up to 10 s for Kafka's open transactions",
-        ))
-        .parameters(&[KEYSPACE, REQUIRED_NUMBER, WITHOUT_STANDBY, DEADLINE])
-        .response(200, Content::json::<api::Keyspace>("The keyspace with its old shards.")),
+        changing(Route::new(Method::PUT, path, renew, "renewReshard", renewing))
+            .parameters(&[KEYSPACE, REQUIRED_NUMBER, DEADLINE])
+            .response(200, Content::json::<api::Keyspace>("The keyspace with its old shards.")),
         changing(Route::new(
             Method::POST,
             "/v1/keyspaces/{keyspace}/reshard/freeze",
@@ -118,14 +105,14 @@ pub(super) fn routes() -> Vec<Route> {
             path,
             cancel,
             "cancelReshard",
-            "Cancel a reshard, so that the old shards serve again",
+            "Cancel a reshard, or a restore into other shards, so that the old shards serve again",
         ))
         .parameters(&[KEYSPACE, NUMBER, DEADLINE])
         .response(200, Content::json::<ReshardCancelled>("No such reshard is running now.")),
     ]
 }
 
-async fn ask(
+pub(super) async fn ask(
     state: &RequestState,
     uri: &Uri,
     headers: &HeaderMap,
@@ -141,7 +128,7 @@ fn number(uri: &Uri) -> Result<Option<u64>, HttpProblem> {
     query.end("reshard").map(|()| number)
 }
 
-pub(super) fn required_number(uri: &Uri) -> Result<u64, HttpProblem> {
+fn required_number(uri: &Uri) -> Result<u64, HttpProblem> {
     number(uri)?.ok_or_else(missing_number)
 }
 
@@ -157,28 +144,12 @@ fn running(successor: &KeyspaceInfo, is_restore: bool) -> Reshard {
 async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Json<ReshardState>, HttpProblem> {
     params::Query::of(&uri)?.end("none")?;
     let facts = ask(&state, &uri, &headers, ReshardOp::Show).await?.into_reshard()?;
-    let name = path::keyspace(&uri)?;
-    let disk = state.node()?.under(vec![Need::Admin(name.clone().into())]).status().await?.disk;
-    let size = |(shard, ShardSize { revision, keys, bytes, stream_bytes, idempotency_keys })| ReplicaSize {
-        shard,
-        revision,
-        keys,
-        bytes,
-        stream_bytes,
-        idempotency_keys,
-    };
+    let (node, name) = (state.node()?, path::keyspace(&uri)?);
+    let own = node.reshard_state(&name, &facts).await?;
     Ok(Json(ReshardState {
         running: facts.successor.map(|(successor, is_restore)| running(&successor, is_restore)),
-        node: state.node_id().0,
-        replicas: facts.shards.into_iter().map(size).collect(),
-        spare_bytes: disk.free_bytes.map(|free| free.saturating_sub(disk.required_bytes)),
-        idempotency_keys_max: facts.idempotency_keys_max,
-        etcd_connections: state.bound_clients().count(&name, BoundKind::Etcd),
-        watches_without_position: state.bound_clients().count(&name, BoundKind::Watch),
-        standby_obstacle: facts.standby_obstacle,
-        live_reshards: true,
-        cuts_idempotency_keys: facts.cuts_idempotency_keys,
-        append_spare_bytes: disk.free_bytes.map(|free| free.saturating_sub(disk.append_required_bytes)),
+        job: facts.job.map(|(job, progress)| reshard_report::job(&job, progress)),
+        ..own
     }))
 }
 
@@ -189,44 +160,25 @@ async fn begin(
     body: Body,
 ) -> Result<Json<Reshard>, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
-    let (is_restore, is_live) = (query.flag("restore")?, query.flag("live")?);
-    query.end("restore, live")?;
-    if is_restore && is_live {
-        return Err(HttpProblem::invalid("a restore has no passes", "omit `live`"));
+    if !query.flag("restore")? {
+        let next_step =
+            "use the command line of the nodes' release, or POST /v1/keyspaces/NAME/reshard/start";
+        return Err(HttpProblem::invalid("the cluster itself runs its reshards", next_step));
     }
+    query.end("restore")?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let contract = parse(&body::read(&state, &headers, body, deadline, CONTRACT_BYTES_MAX).await?.bytes)?;
-    let wanted = if is_restore {
-        SuccessorContract::Restored(contract)
-    } else if contract == (Contract { shards: contract.shards, hash: contract.hash, ..Contract::default() }) {
-        if is_live {
-            SuccessorContract::Live(contract.sharding())
-        } else {
-            SuccessorContract::Moved(contract.sharding())
-        }
-    } else {
-        return Err(HttpProblem::invalid(
-            "a reshard changes only `shards` and `hash`",
-            "alter the other fields before or after it",
-        ));
-    };
-    let keyspace = ask(&state, &uri, &headers, ReshardOp::Begin(wanted)).await?.into_created()?;
-    Ok(Json(running(&keyspace, is_restore)))
+    let keyspace = ask(&state, &uri, &headers, ReshardOp::Begin(contract)).await?.into_created()?;
+    Ok(Json(running(&keyspace, true)))
 }
 
 async fn renew(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
-    body: Body,
 ) -> Result<Json<api::Keyspace>, HttpProblem> {
-    let number = required_number(&uri)?;
-    let progress = passes::progress(&state, &headers, body).await?;
-    old_keyspace(ask(&state, &uri, &headers, ReshardOp::Renew { number, progress }).await?)
-}
-
-fn old_keyspace(answer: CatalogAnswer) -> Result<Json<api::Keyspace>, HttpProblem> {
-    Ok(Json(described(answer.into_shown()?)))
+    let op = ReshardOp::Renew { number: required_number(&uri)? };
+    Ok(Json(described(ask(&state, &uri, &headers, op).await?.into_shown()?)))
 }
 
 /// The number of the reshard, and whether the request waits for the standby side.
@@ -235,15 +187,6 @@ fn number_and_standby(uri: &Uri) -> Result<(u64, bool), HttpProblem> {
     let (number, awaits_standby) = (query.id("reshard")?, !query.flag("without_standby")?);
     query.end("reshard, without_standby")?;
     Ok((number.ok_or_else(missing_number)?, awaits_standby))
-}
-
-async fn prepare(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Json<api::Keyspace>, HttpProblem> {
-    let (number, awaits_standby) = number_and_standby(&uri)?;
-    old_keyspace(ask(&state, &uri, &headers, ReshardOp::Prepare { number, awaits_standby }).await?)
 }
 
 async fn freeze(

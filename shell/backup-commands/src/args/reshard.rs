@@ -8,11 +8,13 @@ use super::backup::{TIMEOUT_HELP, Unmovable, key_hash};
 
 /// Highest value of `--pause-max`: a day.
 const PAUSE_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
+/// The flags that need `--shards`.
+const OF_START: [&str; 7] = ["hash", "drop", "force", "without_standby", "pause_max_ms", "dry_run", "detach"];
 
 /// `quorate keyspace reshard`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    group(ArgGroup::new("action").args(["shards", "cancel"]).required(true)),
+    group(ArgGroup::new("action").args(["shards", "status", "wait", "cancel"]).required(true)),
     mut_arg("keyspace", |keyspace| keyspace.hide(true)),
     mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
     after_help = "\
@@ -20,13 +22,15 @@ Examples:
   quorate keyspace reshard orders --shards 12 --dry-run    the time, the disk space, and the effects on clients
   quorate keyspace reshard orders --shards 12
   quorate keyspace reshard orders --shards 12 --pause-max 2s
+  quorate keyspace reshard orders --shards 12 --detach     start it, and return at once
+  quorate keyspace reshard orders --status                 the progress, or the last outcome
   quorate keyspace reshard orders --cancel
 
 The nodes copy the keyspace in passes while it serves. It then pauses for the last pass, usually for less than a second.
-If the passes fail three times, it pauses while the command copies it through a file in TMPDIR.
-A failure or Ctrl-C cancels the reshard. If the command is killed, the nodes cancel the reshard after a minute.
-In a cluster with standby nodes, the pause lasts until these nodes have the new shards too. The command refuses
-while too few of them run, and cancels the reshard if too few have run for 10 s."
+The cluster runs the reshard, and the command watches it. Ctrl-C stops only the command: --wait follows the reshard
+again, and --cancel ends it. A cancelled or failed reshard leaves the keyspace as it was.
+In a cluster with standby nodes, the pause lasts until these nodes have the new shards too. The reshard is refused
+while too few of them run, and fails if too few have run for 10 s."
 )]
 pub struct Reshard {
     /// Name of the keyspace
@@ -46,14 +50,23 @@ pub struct Reshard {
     /// End the pause before the standby nodes have the new shards; a promotion until then loses the keyspace's data
     #[arg(long)]
     pub without_standby: bool,
-    /// Cancel the reshard if its pause would last longer, such as 2s [default: no limit]
+    /// Let the reshard fail if its pause would last longer, such as 2s [default: no limit]
     #[arg(long = "pause-max", value_name = "TIME", value_parser = units::milliseconds(1..=PAUSE_MS_MAX))]
     pub pause_max_ms: Option<u64>,
     /// Show the time, the disk space and the effects on clients, but change nothing
     #[arg(long)]
     pub dry_run: bool,
+    /// Start the reshard, and do not wait for it
+    #[arg(long, conflicts_with = "dry_run")]
+    pub detach: bool,
+    /// Show the running reshard, or the outcome of the last one
+    #[arg(long, conflicts_with_all = OF_START)]
+    pub status: bool,
+    /// Follow the running reshard, and exit with its outcome
+    #[arg(long, conflicts_with_all = OF_START)]
+    pub wait: bool,
     /// End an unfinished reshard, and let the old shards serve again
-    #[arg(long, conflicts_with_all = ["hash", "drop", "force", "without_standby", "pause_max_ms", "dry_run"])]
+    #[arg(long, conflicts_with_all = OF_START)]
     pub cancel: bool,
     /// Connection to the cluster.
     #[command(flatten)]

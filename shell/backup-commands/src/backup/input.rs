@@ -40,8 +40,6 @@ pub struct Input {
 
 enum Storage {
     File(File),
-    /// Only the sections of shards.
-    Shards(File),
     Repository(Box<StoredBackup>),
 }
 
@@ -111,19 +109,6 @@ impl Input {
         })
     }
 
-    /// A file of this size with the sections of shards, as nodes have sent them.
-    pub fn of_shards(file: File, bytes: u64) -> Input {
-        Input {
-            name: "the copy".to_owned(),
-            bytes,
-            notes: Vec::new(),
-            origins: Origins::One,
-            rival: None,
-            storage: Storage::Shards(file),
-            identities: Identities::default(),
-        }
-    }
-
     /// Checks that a backup which is to replace a cluster's data is not stale or another cluster's by chance.
     ///
     /// # Errors
@@ -153,7 +138,7 @@ impl Input {
     /// If the backup cannot be read, or no identity decrypts it.
     pub fn sections(&self) -> Result<SectionReader<'_>, Failure> {
         let chunks = match &self.storage {
-            Storage::File(file) | Storage::Shards(file) => {
+            Storage::File(file) => {
                 let is_encrypted = rewind(file).map_err(|error| unreadable(&self.name, &error))?;
                 let plain: Box<dyn Read + '_> = if is_encrypted {
                     Box::new(self.identities.decrypt(BufReader::with_capacity(READ_BYTES, file))?)
@@ -164,12 +149,7 @@ impl Input {
             }
             Storage::Repository(stored) => Chunks::Repository(Box::new(stored.reader(&self.identities)?)),
         };
-        let sections = if matches!(self.storage, Storage::Shards(_)) {
-            Sections::of_part()
-        } else {
-            Sections::of_file()
-        };
-        Ok(SectionReader { input: self, chunks, sections })
+        Ok(SectionReader { input: self, chunks, sections: Sections::of_file() })
     }
 
     /// The failure for a damaged backup.

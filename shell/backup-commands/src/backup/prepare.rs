@@ -190,8 +190,8 @@ impl<'a> KeyspacePlan<'a> {
             // The check for other data has begun a restore.
             target.finish(name).await?;
         }
-        let refusal = match target.begin_successor(name, &self.needs.contract, true).await {
-            Ok(number) => return target.freeze(name, number).await.map(|_| true),
+        let refusal = match target.begin_successor(name, &self.needs.contract).await {
+            Ok(number) => return target.freeze(name, number).await.map(|()| true),
             Err(error) if error.maybe_applied => return Err(error.into()),
             Err(error) => Failure::from(error),
         };
@@ -199,7 +199,7 @@ impl<'a> KeyspacePlan<'a> {
             return Ok(false);
         }
         let survey = NodeSurvey::of(target.client(), name).await?;
-        if survey.running.is_none() && !survey.outages.is_empty() {
+        if survey.running.is_none() && survey.has_outage {
             changes.announce(&format!("keyspace {name} cannot pause: {}", refusal.message));
             return Ok(false);
         }

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use backups::plan::STANDBY_NEXT_STEP as NEXT_STEP;
 use cli_support::{
     client::Call,
     failure::{Exit, Failure},
@@ -23,10 +24,6 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 const WAIT_MIN: Duration = Duration::from_secs(5 * 60);
 /// Ratio of that limit to the time of the copy, since the link between the regions may be much slower.
 const WAIT_PER_COPY: u32 = 10;
-
-/// The operator's choices.
-pub const NEXT_STEP: &str =
-    "repair the standby side, which `quorate status` shows, or run the command with --without-standby";
 
 /// The waits of one command. Clones share them.
 #[derive(Clone)]
@@ -80,27 +77,6 @@ async fn obstacle(client: &Client, name: &str) -> Result<Option<String>, Failure
 /// Fails if the standby side cannot store the hidden shards of a keyspace.
 pub async fn check(client: &Client, name: &str) -> Result<(), Failure> {
     obstacle(client, name).await?.map_or(Ok(()), |obstacle| Err(hopeless(name, &obstacle)))
-}
-
-/// Like [`check`], but waits [`GIVE_UP_AFTER`] for the end of an obstacle.
-pub async fn check_patiently(client: &Client, name: &str) -> Result<(), Failure> {
-    let begun = Instant::now();
-    loop {
-        match check(client, name).await {
-            Err(_) if begun.elapsed() < GIVE_UP_AFTER => sleep(ASK_EVERY).await,
-            result => return result,
-        }
-    }
-}
-
-/// Ends only once an obstacle has lasted for [`GIVE_UP_AFTER`], or the cluster does not respond.
-pub async fn lasting_obstacle(client: &Client, name: &str) -> Failure {
-    loop {
-        sleep(ASK_EVERY).await;
-        if let Err(failure) = check_patiently(client, name).await {
-            return failure;
-        }
-    }
 }
 
 /// The failure for a known obstacle.

@@ -15,11 +15,7 @@ use cli_support::{
 };
 use quorate::{
     Client, Condition, Read, Response, WriteCall,
-    api::{
-        backup::SectionRestored,
-        keyspaces::Contract,
-        reshard::{FrozenShard, ReshardProgress},
-    },
+    api::{backup::SectionRestored, keyspaces::Contract},
 };
 use tokio::time::{sleep, timeout};
 use types::contract::Replication;
@@ -32,11 +28,11 @@ use super::{
 
 /// Attempts to wait for the leaders of a new keyspace, or for the end of a restore. Each is one request.
 const WAITS_MAX: u32 = 5;
-/// Pause between the renewals of a reshard. The nodes expect one in a minute, and the status shows their reports.
+/// Pause between the renewals of hidden shards. The nodes expect one in a minute.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 /// Duration of a switch after which the command says that it waits for the standby nodes.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
-/// Pause before a switch, or the preparation of a pause, is requested again.
+/// Pause before a switch is requested again.
 const SWITCH_EVERY: Duration = Duration::from_secs(1);
 
 /// The cluster that a backup is restored into. Clones share connections.
@@ -54,10 +50,6 @@ pub struct Target {
     skips_standby: bool,
     /// The number of the reshard of each keyspace whose sections go to hidden shards.
     successors: Arc<Mutex<BTreeMap<String, u64>>>,
-    /// The progress of a live reshard, for its next renewal.
-    report: Arc<Mutex<Option<ReshardProgress>>>,
-    /// The refusal of a renewal of the current reshard, which can therefore no longer succeed.
-    refused_renewal: Arc<Mutex<Option<Failure>>>,
     standby_wait: StandbyWait,
 }
 
@@ -74,8 +66,6 @@ impl Target {
             replaces_users: false,
             skips_standby: false,
             successors: Arc::default(),
-            report: Arc::default(),
-            refused_renewal: Arc::default(),
             standby_wait: StandbyWait::new(),
         }
     }
@@ -178,100 +168,22 @@ impl Target {
     }
 
     /// Creates hidden shards, which get the keyspace's sections, and its name at the end. Returns the reshard's number.
-    pub async fn begin_successor(
-        &self,
-        name: &str,
-        contract: &Contract,
-        is_restore: bool,
-    ) -> Result<u64, CallError> {
+    pub async fn begin_successor(&self, name: &str, contract: &Contract) -> Result<u64, CallError> {
         let number =
-            send_for_refusal(|| self.writer.keyspace(name).begin_reshard(contract, is_restore)).await?.number;
-        Ok(self.follow(name, number))
-    }
-
-    /// Creates hidden shards, which the nodes fill in passes. Returns the reshard's number.
-    pub async fn begin_live(&self, name: &str, contract: &Contract) -> Result<u64, CallError> {
-        let number =
-            send_for_refusal(|| self.writer.keyspace(name).begin_live_reshard(contract)).await?.number;
-        Ok(self.follow(name, number))
-    }
-
-    fn follow(&self, name: &str, number: u64) -> u64 {
+            send_for_refusal(|| self.writer.keyspace(name).begin_restore_into_shards(contract)).await?.number;
         self.successors().insert(name.to_owned(), number);
-        self.report(None);
-        drop(self.check_renewals());
         tokio::spawn(self.clone().keep_renewing(name.to_owned(), number));
-        number
-    }
-
-    /// Sets the progress that the next renewal reports.
-    pub fn report(&self, progress: Option<ReshardProgress>) {
-        *self.report.lock().unwrap_or_else(PoisonError::into_inner) = progress;
-    }
-
-    /// Shows the nodes that this command is alive.
-    pub async fn renew(&self, name: &str, number: u64) {
-        let (keyspace, report) =
-            (self.client.keyspace(name), *self.report.lock().unwrap_or_else(PoisonError::into_inner));
-        let renewal = report.map_or_else(
-            || keyspace.renew_reshard(number),
-            |report| keyspace.report_reshard(number, &report),
-        );
-        if let Err(error) = renewal.send().await
-            && error.code() == Some("CONFLICT")
-            && self.is_running(name, number)
-        {
-            *self.refused_renewal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.into());
-        }
-    }
-
-    /// Fails if the nodes have refused a renewal, as they do after a change of the contract.
-    pub fn check_renewals(&self) -> Result<(), Failure> {
-        self.refused_renewal.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
-    }
-
-    /// Cancels a reshard so that another can begin. Returns false if it has ended in another way.
-    pub async fn give_up(&self, name: &str, number: u64) -> Result<bool, CallError> {
-        let is_cancelled = self.writer.keyspace(name).cancel_reshard(Some(number)).send().await?.cancelled;
-        self.successors().retain(|own, _| !is_cancelled || own != name);
-        Ok(is_cancelled)
-    }
-
-    /// Announces the pause of a live reshard, once the standby side has caught up with its passes.
-    pub async fn prepare_pause(&self, name: &str, number: u64, changes: &Changes) -> Result<(), Failure> {
-        let (begun, limit) = (Instant::now(), self.standby_wait.limit());
-        loop {
-            if !self.skips_standby {
-                standby_wait::check_patiently(&self.client, name).await?;
-            }
-            // The call's own retries last for a minute, and the standby side may fail meanwhile.
-            let call = self.writer.keyspace(name).prepare_pause(number, self.skips_standby);
-            let obstacle = Box::pin(standby_wait::lasting_obstacle(&self.client, name));
-            let prepared = tokio::select! {
-                prepared = call.send() => prepared,
-                failure = obstacle, if !self.skips_standby => return Err(failure),
-            };
-            let Err(error) = prepared else { return Ok(()) };
-            if !(error.is_temporary() && self.has_standby().await.unwrap_or(false)) {
-                return Err(error.into());
-            }
-            if begun.elapsed() >= limit {
-                return Err(standby_wait::overdue(name, limit, error.into()));
-            }
-            changes.announce(&format!(
-                "keyspace {name} serves, and waits for the standby nodes (last attempt: {error})"
-            ));
-            sleep(SWITCH_EVERY).await;
-        }
+        Ok(number)
     }
 
     /// Pauses a keyspace that has hidden shards, unless the pause would wait for the standby side in vain.
-    pub async fn freeze(&self, name: &str, number: u64) -> Result<Vec<FrozenShard>, Failure> {
+    pub async fn freeze(&self, name: &str, number: u64) -> Result<(), Failure> {
         if !self.skips_standby {
             standby_wait::check(&self.client, name).await?;
             tokio::spawn(self.clone().watch_standby(name.to_owned(), number));
         }
-        Ok(self.writer.keyspace(name).freeze_shards(number).send().await?.into_result().shards)
+        self.writer.keyspace(name).freeze_shards(number).send().await?;
+        Ok(())
     }
 
     /// Whether a keyspace's sections go to hidden shards.
@@ -322,7 +234,8 @@ impl Target {
             if !self.is_running(&name, number) {
                 return;
             }
-            self.renew(&name, number).await;
+            // After a failure, the next section or the switch reports the cause.
+            drop(self.client.keyspace(&name).renew_reshard(number).send().await);
         }
     }
 

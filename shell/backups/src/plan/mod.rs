@@ -18,11 +18,18 @@ use serde_json::json;
 use stream::{RuleSet, limits::NAME_BYTES_MAX};
 use types::{
     Contract, ErrorCode, Problem, SYSTEM_KEYSPACE,
-    contract::check_name,
+    contract::{KeyHash, Replication, check_name},
     limits::{GROUPS_MAX, KEYSPACES_MAX},
 };
 
-pub use node::catalog::reshard::check_movable;
+pub use node::catalog::reshard::STANDBY_NEXT_STEP;
+
+/// The contract of a keyspace whose data moves to other shards. Redis Cluster needs one shard or slots, so these are the
+/// default hash after one shard.
+pub fn with_shards(old: Contract, shards: u32, hash: Option<KeyHash>) -> Contract {
+    let is_split = old.shards == 1 && shards > 1 && old.replication == Replication::Raft;
+    Contract { shards, hash: hash.unwrap_or(if is_split { KeyHash::Slots } else { old.hash }), ..old }
+}
 
 /// Most names of streams or groups in a message.
 const NAMES_SHOWN: usize = 20;

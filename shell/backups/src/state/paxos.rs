@@ -40,7 +40,7 @@ pub(crate) async fn visit(
 
 /// Restores keys that are each decided separately. Their revisions continue above those of the backup.
 pub(crate) async fn restore(target: &Target<'_>, rows: Vec<Row>) -> Result<(), Problem> {
-    let time = target.restore_time().await?;
+    let time = target.restore_time();
     let decide = |row: Row| {
         let mod_revision = time.continued(row.mod_revision);
         let row = Row { create_revision: mod_revision, mod_revision, lease: 0, ..row }.into();
@@ -84,7 +84,7 @@ pub(crate) async fn restore_idempotency(
     if records.iter().any(|record| record.register.is_empty()) {
         return Err(inconsistent("an idempotency key of a Paxos keyspace names no key".to_owned()));
     }
-    let (without_room, time) = (&AtomicU64::new(0), target.restore_time().await?);
+    let (without_room, time) = (&AtomicU64::new(0), target.restore_time());
     let use_up = |record: IdempotencyRecord| async move {
         let key = IdempotencyKey::new(record.key)?;
         let ttl_ms = info.contract.idempotency_ttl_s.saturating_mul(1_000);
@@ -134,7 +134,7 @@ pub(crate) async fn raise_floor(
     let names = (0_u32..).map(|number| format!("restore/{}/{number}", target.backup).into_bytes());
     let mut here = names.filter(|key| info.contract.sharding().shard_of(key) == target.shard);
     let key = here.next().expect("some name is in every shard");
-    let mod_revision = target.restore_time().await?.continued(end.revision);
+    let mod_revision = target.restore_time().continued(end.revision);
     let (create_revision, version) = (mod_revision, 1);
     let row = Row { key: key.clone(), create_revision, mod_revision, version, ..Row::default() };
     target.restore(Restore::Rows(vec![row.into()])).await?;

@@ -47,27 +47,23 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
     // The steps have their own copy of the batches, and may wait long for a checkpoint.
     drop(section);
     let (mut runs, mut unordered) = (Vec::new(), Vec::new());
-    // Only a reshard has all records. After a restore, new records get offsets that clients may hold for other records.
-    let is_reshard = steps.iter().any(|step| matches!(step, RestoreStep::KeptStream(_)))
-        && transactions::is_reshard(target).await?;
     for step in steps {
-        let keeps_id = matches!(step, RestoreStep::KeptStream(_)) && is_reshard;
         match step {
             RestoreStep::Begin { run, last_id, producer_base, clock_ms } => {
                 // The shard itself skips the least distance.
-                let last_id = target.restore_time().await?.continued(last_id) - REVISIONS_SKIPPED;
+                let last_id = target.restore_time().continued(last_id) - REVISIONS_SKIPPED;
                 apply(target, RestoreStep::Begin { run, last_id, producer_base, clock_ms }).await??;
             }
             RestoreStep::Blocks(run) => runs.push(run),
             RestoreStep::Stream { mut stream, .. } | RestoreStep::KeptStream(mut stream) => {
                 // The order matters only where shard 0 assigns the IDs.
-                if keeps_id || target.shard > 0 {
-                    unordered.push((stream, keeps_id));
+                if target.shard > 0 {
+                    unordered.push(stream);
                 } else {
                     if !stream.is_spread(shards) {
                         stream.id = ANY_NEW_ID;
                     }
-                    restore_stream(target, &stream, false).await?;
+                    restore_stream(target, &stream).await?;
                 }
             }
             RestoreStep::Delayed(records)
@@ -81,7 +77,7 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
                 apply(target, RestoreStep::Delayed(records)).await??;
             }
             RestoreStep::Producers(mut records) => {
-                transactions::interrupt(target, &mut records).await?;
+                transactions::interrupt(&mut records);
                 apply(target, RestoreStep::Producers(records)).await??;
             }
             step => drop(apply(target, step).await??),
@@ -89,8 +85,8 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
     }
     for streams in unordered.chunks(STREAMS_AT_ONCE) {
         let mut sending = Vec::new();
-        for (stream, keeps_id) in streams {
-            sending.push(restore_stream(target, stream, *keeps_id));
+        for stream in streams {
+            sending.push(restore_stream(target, stream));
         }
         join_all(sending).await.into_iter().collect::<Result<(), Problem>>()?;
     }
@@ -98,16 +94,15 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
     Ok(records)
 }
 
-async fn restore_stream(target: &Target<'_>, saved: &Stream, keeps_id: bool) -> Result<(), Problem> {
+async fn restore_stream(target: &Target<'_>, saved: &Stream) -> Result<(), Problem> {
     let mut stream = Box::new(saved.clone());
     // The ID decides the shards of the partitions, and shard 0 may have assigned a new ID.
     if target.shard > 0 {
         stream.id = restored_id(target, stream.id).await?;
     }
     let step = |replaces| RestoreStep::Stream { stream: stream.clone(), replaces };
-    let first = if keeps_id { RestoreStep::KeptStream(stream.clone()) } else { step(false) };
     // Only the second command is checked against protections, and audited.
-    match apply(target, first).await? {
+    match apply(target, step(false)).await? {
         Err(Refusal::Exists(_)) if target.replace => apply(target, step(true)).await??,
         Err(Refusal::Exists(name)) => return Err(exists(target, &name)),
         result => result?,
@@ -122,9 +117,7 @@ pub(crate) async fn finish(target: &Target<'_>, shards: u32) -> Result<Vec<Strin
     if is_restoring(first).await? {
         transactions::abort_open(first).await?;
     }
-    // A reshard keeps all records, so every offset that a client holds stays right.
-    let leaves_gaps =
-        target.node.cluster_version().has(Feature::RestoreGaps) && !transactions::is_reshard(target).await?;
+    let leaves_gaps = target.node.cluster_version().has(Feature::RestoreGaps);
     let step = if leaves_gaps { RestoreStep::FinishWithGaps } else { RestoreStep::Finish };
     for shard in (1..shards).rev() {
         finish_shard(&Target { shard, ..target.clone() }, &step).await?;

@@ -1,44 +1,18 @@
 //! Kafka transactions in a restore. A producer that keeps running must not commit what is left of its transaction.
 
-use backup::stream_records::{ProducerEpoch, ProducerRecord};
+use backup::stream_records::ProducerRecord;
 use keyspace::Command;
-use node::{CatalogOp, catalog::ReshardOp};
 use stream::{Change, Query, TransactionInfo, TransactionState, Transactional};
-use types::{Problem, shard::split_successor};
+use types::Problem;
 
 use super::streams::query;
 use crate::restore::Target;
 
 /// Prepares saved producers for their restore.
-pub(super) async fn interrupt(target: &Target<'_>, records: &mut [ProducerRecord]) -> Result<(), Problem> {
-    types::planted!(if types::Planted::RestoreKeepsTransaction.is_planted() {
-        return Ok(());
-    });
-    let interrupt = if is_reshard(target).await? { abort } else { forget };
-    records.iter_mut().for_each(interrupt);
-    Ok(())
-}
-
-/// Whether the records are from a paused keyspace, so that no producer is ahead of them.
-pub(crate) async fn is_reshard(target: &Target<'_>) -> Result<bool, Problem> {
-    let Some((keyspace, _)) = split_successor(&target.keyspace) else { return Ok(false) };
-    let answer = target.as_admin().catalog(keyspace, CatalogOp::Reshard(ReshardOp::Show)).await?;
-    Ok(matches!(answer.into_reshard()?.successor, Some((_, false))))
-}
-
-/// Ends an open transaction as its producer's own abort would, with a new epoch.
-fn abort(record: &mut ProducerRecord) {
-    if !record.is_open {
-        return;
+pub(super) fn interrupt(records: &mut [ProducerRecord]) {
+    if !types::has_bug!(types::Planted::RestoreKeepsTransaction.is_planted()) {
+        records.iter_mut().for_each(forget);
     }
-    if record.epoch >= i32::from(i16::MAX - 1) {
-        return forget(record);
-    }
-    let (id, epoch) = (record.id, record.epoch);
-    (record.previous, record.ended_by) =
-        (Some(ProducerEpoch { id, epoch }), Some(ProducerEpoch { id, epoch }));
-    (record.is_open, record.has_committed, record.has_timed_out) = (false, false, false);
-    record.epoch += 1;
 }
 
 /// Drops the transactional ID. Since the backup, its producer may have begun a transaction in any later epoch.

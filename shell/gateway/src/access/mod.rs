@@ -14,6 +14,7 @@ mod peers;
 mod policies;
 mod proof_file;
 mod proofs;
+pub(crate) mod reshard_facts;
 mod sessions;
 mod setup;
 mod state;

@@ -38,6 +38,9 @@ impl AccessState {
                 let status = link.status().await.ok()?;
                 serde_json::to_value(link.view().own_replicas(&status, &keyspace)).ok()
             }
+            Question::Reshard { keyspace } => {
+                serde_json::to_value(self.reshard_answer(&keyspace).await?).ok()
+            }
             Question::Loan(question) => {
                 serde_json::to_value(self.peers.loans.answer(self.link.get()?, question).await).ok()
             }

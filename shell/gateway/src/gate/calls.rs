@@ -104,9 +104,8 @@ pub(super) fn administrative_action(op: &Op) -> Option<(&'static str, bool)> {
             return Some((action, true));
         }
         Op::Catalog(CatalogOp::Reshard(op)) => match op {
-            ReshardOp::Show | ReshardOp::Renew { .. } => return None,
-            ReshardOp::Begin(_) => "begin reshard",
-            ReshardOp::Prepare { .. } => "prepare pause",
+            ReshardOp::Show | ReshardOp::Renew { .. } | ReshardOp::Report { .. } => return None,
+            ReshardOp::Start(_) | ReshardOp::Begin(_) => "begin reshard",
             ReshardOp::Freeze { .. } => "pause keyspace",
             // Each of these removes one set of shards.
             ReshardOp::Switch { .. } => return Some(("switch shards", true)),

@@ -106,7 +106,8 @@ pub(super) enum Removal<'a> {
 pub(super) fn removal(op: &Op) -> Option<Removal<'_>> {
     // A switch erases the old shards, and the client decides what the new shards have.
     if let Op::Catalog(
-        CatalogOp::Delete { .. } | CatalogOp::Reshard(ReshardOp::Begin(_) | ReshardOp::Switch { .. }),
+        CatalogOp::Delete { .. }
+        | CatalogOp::Reshard(ReshardOp::Start(_) | ReshardOp::Begin(_) | ReshardOp::Switch { .. }),
     ) = op
     {
         return Some(Removal::Keyspace);

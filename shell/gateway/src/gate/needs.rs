@@ -391,6 +391,8 @@ impl<'a> Walk<'a, '_> {
             CatalogOp::Alter { to, version: _ } => self.alter(to),
             CatalogOp::Reshard(ReshardOp::Show) => self.whole(Need::Admin),
             CatalogOp::Reshard(ReshardOp::Cancel { .. }) => self.need(Need::Cluster(Action::Operate)),
+            // Only the server's own senders report.
+            CatalogOp::Reshard(ReshardOp::Report { .. }) => self.need(Need::Root),
             CatalogOp::Reshard(_) => {
                 self.need(Need::Cluster(Action::Operate));
                 self.whole(Need::Admin);

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use node::{
-    CatalogAnswer, CatalogOp, Fact, FactOp, Op, Request, api::redis::EVENTS_FACT, catalog::ReshardOp,
+    CatalogAnswer, CatalogOp, Fact, FactOp, Op, Request,
+    api::redis::EVENTS_FACT,
+    catalog::{ReshardOp, reshard_job},
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -22,12 +24,20 @@ pub struct KeyspaceRemovals {
     count: u64,
     /// The newest name is first.
     names: VecDeque<String>,
+    /// The number of each keyspace's reshards that have switched. Their jobs count them, since no request passes here.
+    #[serde(skip)]
+    switches: BTreeMap<String, u64>,
 }
 
 impl KeyspaceRemovals {
     /// The record among a node's facts.
     pub fn among(facts: &BTreeMap<String, Fact>) -> KeyspaceRemovals {
-        facts.get(REMOVALS_FACT).map(KeyspaceRemovals::of).unwrap_or_default()
+        let switches =
+            reshard_job::among(facts).into_iter().map(|job| (job.keyspace, job.switches)).collect();
+        KeyspaceRemovals {
+            switches,
+            ..facts.get(REMOVALS_FACT).map(KeyspaceRemovals::of).unwrap_or_default()
+        }
     }
 
     fn of(fact: &Fact) -> KeyspaceRemovals {
@@ -37,7 +47,10 @@ impl KeyspaceRemovals {
     /// Whether a keyspace may have been removed since an earlier state of the record.
     pub fn may_include(&self, keyspace: &str, earlier: &KeyspaceRemovals) -> bool {
         let added = self.count.saturating_sub(earlier.count) as usize;
-        added > self.names.len() || self.names.iter().take(added).any(|name| name == keyspace)
+        let switches = |of: &KeyspaceRemovals| of.switches.get(keyspace).copied().unwrap_or(0);
+        switches(self) > switches(earlier)
+            || added > self.names.len()
+            || self.names.iter().take(added).any(|name| name == keyspace)
     }
 
     fn add(&mut self, keyspace: &str) {

@@ -17,7 +17,7 @@ use std::{
 use access::Api;
 use host::{admission::QueueKey, run::NodeView};
 use keyspace::{Command, LeaseQuery, Query};
-use node::{Op, RedisOp, Reply, Request, catalog::ReshardProgress};
+use node::{Op, RedisOp, Reply, Request, catalog::Pace};
 use tokio::time::{Instant, timeout_at};
 use types::{GroupId, Problem, Reason};
 
@@ -101,7 +101,7 @@ impl Pass {
         let delay_ms = is_write.then(|| self.gate.link.view().write_delay_ms(&request.keyspace)).flatten();
         delay_ms.map_or(Duration::ZERO, |delay_ms| {
             Duration::from_millis(
-                delay_ms.saturating_sub(self.gate.link.view().wall_ms() % ReshardProgress::WRITE_PERIOD_MS),
+                delay_ms.saturating_sub(self.gate.link.view().wall_ms() % Pace::write_period_ms(delay_ms)),
             )
         })
     }

@@ -10,7 +10,7 @@ use std::{
 use node::{
     Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request, StepFailure,
     api::{BlockResponse, Journey},
-    catalog::{ReshardProgress, RunningReshard},
+    catalog::RunningReshard,
 };
 use storage::ShrinkResult;
 use tokio::{
@@ -63,8 +63,8 @@ pub(crate) struct Catalog {
     pub(crate) first_groups: BTreeMap<String, GroupId>,
     /// The keyspaces that have a successor, and those that have lost it recently.
     pub(crate) reshards: BTreeMap<String, ReshardPhase>,
-    /// The last report of each reshard that slows its keyspace's writers, and the time of its arrival.
-    pub(crate) slowing: BTreeMap<String, (ReshardProgress, Instant)>,
+    /// The wait of writes in each keyspace whose reshard slows them, in milliseconds.
+    pub(crate) slowing: BTreeMap<String, u64>,
 }
 
 /// A reshard as the client APIs see it.
@@ -467,8 +467,7 @@ pub(crate) fn contracts_of(node: &Node, before: &Catalog) -> Result<Contracts, F
     reshards.extend(successors.map(|(name, _)| (name.to_owned(), ReshardPhase::Pausing)));
     for RunningReshard { keyspace, is_paused, progress, .. } in node.reshards() {
         if let Some(progress) = progress.filter(|progress| progress.write_delay_ms > 0) {
-            let same = before.slowing.get(&keyspace).filter(|(earlier, _)| *earlier == progress);
-            slowing.insert(keyspace.clone(), same.copied().unwrap_or((progress, now)));
+            slowing.insert(keyspace.clone(), progress.write_delay_ms);
         }
         reshards.extend((!is_paused).then_some((keyspace, ReshardPhase::Copying)));
     }

@@ -1,10 +1,6 @@
 //! The state that a node publishes after its rounds. Reading it needs no request, and it has no data of clients.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use node::NodeStatus;
 use tokio::sync::watch;
@@ -17,9 +13,6 @@ use super::{
     rounds::{Contracts, Facts, Leaderless, RESHARD_OPENS_WITHIN, ReshardPhase},
 };
 use crate::{liveness::Liveness, replica::ReplicaView, timeline::Timeline};
-
-/// Time after a reshard's last new report for which its delay of writes lasts: two reports may be late or lost.
-const WRITE_DELAY_LASTS: Duration = Duration::from_secs(6);
 
 /// The contracts, leaders and records that a running node knows. Clones share them.
 #[derive(Clone, Debug)]
@@ -84,8 +77,7 @@ impl NodeView {
 
     /// The part of each period in which a reshard lets a keyspace's writes wait, in milliseconds.
     pub fn write_delay_ms(&self, keyspace: &str) -> Option<u64> {
-        let (report, arrived) = *self.contracts.borrow().slowing.get(keyspace)?;
-        (arrived.elapsed() < WRITE_DELAY_LASTS).then_some(report.write_delay_ms)
+        self.contracts.borrow().slowing.get(keyspace).copied()
     }
 
     /// Waits until the contracts may have changed. Returns false once the node has stopped.

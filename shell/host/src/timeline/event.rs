@@ -62,6 +62,8 @@ pub enum Kind {
     Moved,
     /// A snapshot replaced a replica's state.
     Snapshot,
+    /// A reshard began or ended.
+    Reshard,
 }
 
 impl Kind {
@@ -74,7 +76,7 @@ impl Kind {
             Silent | Heard | Paused => 2,
             Degraded | Restored => 3,
             DiskFull | DiskFree | SlowLog | Damaged => 4,
-            Membership | Moved | Snapshot => 5,
+            Membership | Moved | Snapshot | Reshard => 5,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use node::{META_NAME, Node, NodeEvent, SpaceLevel};
+use node::{META_NAME, Node, NodeEvent, SpaceLevel, catalog::ReshardStage};
 use types::{GroupId, Members, NodeId, Now, Replica, Topology, topology::NodeState};
 
 use super::{Event, Kind, Timeline};
@@ -35,6 +35,8 @@ pub(crate) struct Recorder {
     slow_link: Duration,
     /// The peers whose links are recorded as slow, and the monotonic time at which each link was last slow.
     slow_peers: BTreeMap<NodeId, u64>,
+    /// A revision of the meta group, and its reshards by their keyspaces and IDs, each with whether it runs.
+    reshards: (u64, BTreeMap<(String, u64), bool>),
 }
 
 struct Sample {
@@ -62,6 +64,7 @@ impl Recorder {
             peers: BTreeMap::new(),
             slow_link,
             slow_peers: BTreeMap::new(),
+            reshards: (0, BTreeMap::new()),
         }
     }
 
@@ -179,6 +182,7 @@ impl Recorder {
             return;
         }
         let now = node.corrected(now);
+        self.sample_reshards(now, node);
         let (cluster_version, without_leader) = (node.cluster_version(), node.shards_without_leader(now));
         let Some(last) = &mut self.last else {
             let (topology, without_leader) = (node.topology().clone(), BTreeSet::new());
@@ -211,6 +215,37 @@ impl Recorder {
         if !was_paused {
             self.sample_peers(now, node);
             self.sample_links(now, &metrics.round_trips());
+        }
+    }
+
+    fn sample_reshards(&mut self, now: Now, node: &Node) {
+        if node.facts_revision() == self.reshards.0 {
+            return;
+        }
+        let (_, before) = std::mem::replace(&mut self.reshards, (node.facts_revision(), BTreeMap::new()));
+        for job in node.reshard_jobs() {
+            let add = |at_ms: u64, what: &str| {
+                let text = format!(
+                    "learned of the {what} of a reshard from {} to {} shards in",
+                    job.from_shards, job.settings.shards
+                );
+                self.timeline
+                    .add(Event::new(at_ms, Kind::Reshard, text).in_shard(&job.keyspace, GroupId::META));
+            };
+            let (key, is_running) = ((job.keyspace.clone(), job.id), job.stage.is_running());
+            // An earlier run of the node has recorded the reshards that the first sample finds.
+            let was_running = before.get(&key).copied().or(self.last.is_none().then_some(is_running));
+            if was_running.is_none() {
+                add(job.started_ms.min(now.wall_ms), "start");
+            }
+            match job.stage {
+                _ if was_running == Some(false) => {}
+                ReshardStage::Done => add(now.wall_ms, "completion"),
+                ReshardStage::Cancelled => add(now.wall_ms, "cancellation"),
+                ReshardStage::Failed => add(now.wall_ms, "failure"),
+                _ => {}
+            }
+            self.reshards.1.insert(key, is_running);
         }
     }
 

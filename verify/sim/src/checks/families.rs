@@ -59,6 +59,8 @@ families! {
         reshards_lose_nothing | frozen_shards_are_closed,
         /// No comparison of a live reshard finds a difference, and no switch precedes the last passes.
         reshard_copies_match,
+        /// Once the faults have ended, a reshard does not stand still, whichever node leads the meta group.
+        reshards_continue,
         /// A lease that nobody renews outlasts a reshard's pause of more than its time to live.
         pause_costs_leases_nothing,
         /// A restored keyspace has exactly the backup's keys. Its clients lose only the writes since the backup began, and

@@ -85,5 +85,6 @@ fn bugs_of_the_passes_of_a_reshard_are_caught() {
         (Planted::RowWithoutLeaseDropped, "reshard_copies_match"),
         (Planted::SwitchSkipsComparison, "reshard_copies_match"),
         (Planted::PauseCostsLeases, "pause_costs_leases_nothing"),
+        (Planted::NewLeaderDropsReshard, "reshards_continue"),
     ]);
 }

@@ -11,9 +11,10 @@ use crate::{
 };
 
 /// Beginnings of the names of the facts that no client writes. Every other fact is listed, also a new kind.
-const OWN_FACTS: [&str; 7] = [
+const OWN_FACTS: [&str; 8] = [
     "upgrade/",
     "restore/",
+    "reshard/",
     "recovery/",
     "backup/last",
     "keyspaces/deleted",

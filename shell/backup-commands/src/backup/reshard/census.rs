@@ -1,13 +1,10 @@
 //! Takes the census of a keyspace while its backup is verified, and makes the plan.
 
 use backup::{Contents, Kind, LocatedSection, ShardContent};
+use backups::plan::with_shards;
 use cli_support::{failure::Failure, provisional::words::counted};
 use keyspace::reshard::{Census, DroppedData, Pass};
-use types::{
-    Contract,
-    contract::{KeyHash, Replication},
-    limits::LEASES_MAX,
-};
+use types::{Contract, contract::KeyHash, limits::LEASES_MAX};
 
 use super::{
     KeyspaceFilter, Resharding,
@@ -47,11 +44,7 @@ impl<'a> WantedShards<'a> {
 
     /// The contract after the move.
     pub fn contract(&self, saved: Contract) -> Contract {
-        let shards = self.shards.unwrap_or(saved.shards);
-        let is_split = saved.shards == 1 && shards > 1 && saved.replication == Replication::Raft;
-        // Redis Cluster needs one shard or slots.
-        let kept = if is_split { KeyHash::Slots } else { saved.hash };
-        Contract { shards, hash: self.hash.unwrap_or(kept), ..saved }
+        with_shards(saved, self.shards.unwrap_or(saved.shards), self.hash)
     }
 }
 

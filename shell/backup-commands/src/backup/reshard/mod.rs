@@ -4,11 +4,7 @@
 
 mod census;
 mod command;
-mod frozen;
 mod index;
-mod live;
-mod paused;
-mod rounds;
 mod survey;
 mod unmovable;
 

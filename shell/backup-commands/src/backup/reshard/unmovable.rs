@@ -10,7 +10,6 @@ use cli_support::{
     streams::{NAMES_MAX, name_list},
 };
 use keyspace::reshard::Census;
-use quorate::api::reshard::PassReport;
 
 use crate::{args::Unmovable, backup::check::KeyspaceDetails};
 
@@ -24,36 +23,7 @@ pub fn check(
     census: &Census,
     allowed: &[Unmovable],
 ) -> Result<Vec<String>, Failure> {
-    judge(&saved.name, allowed, |kind| described(kind, saved, details, census))
-}
-
-/// Like [`check`], for the reports on the old shards of a live reshard, in their order.
-pub fn check_reports(
-    name: &str,
-    reports: &[PassReport],
-    allowed: &[Unmovable],
-) -> Result<Vec<String>, Failure> {
-    let total = |noun: &str, count: fn(&PassReport) -> u64| listed(noun, reports.iter().map(count).sum(), []);
-    let describe = |kind| match kind {
-        Unmovable::IdempotencyKeys => total("idempotency key", |shard| shard.idempotency_keys),
-        Unmovable::Leases => total("lease", |shard| shard.leases),
-        Unmovable::Streams => {
-            let parts =
-                [listed("stream", reports[0].streams, []), total("consumer group", |shard| shard.groups)];
-            parts.into_iter().flatten().reduce(|list, next| format!("{list} and {next}"))
-        }
-        Unmovable::ProvisionalWrites => total("provisional write", |shard| shard.provisional_writes),
-        Unmovable::Reservations => total("reservation", |shard| shard.reservations),
-        Unmovable::SupersededWrites => None,
-    };
-    judge(name, allowed, describe)
-}
-
-fn judge(
-    keyspace: &str,
-    allowed: &[Unmovable],
-    describe: impl Fn(Unmovable) -> Option<String>,
-) -> Result<Vec<String>, Failure> {
+    let keyspace = &saved.name;
     let (mut names, mut dropped, mut refused) = (Vec::new(), Vec::new(), Vec::new());
     for kind in Unmovable::value_variants() {
         let can_move = match kind {
@@ -63,7 +33,7 @@ fn judge(
         if can_move && !allowed.contains(kind) {
             continue;
         }
-        let Some(data) = describe(*kind) else { continue };
+        let Some(data) = described(*kind, saved, details, census) else { continue };
         let value = kind.to_possible_value().expect("every kind has a name");
         let consequence = value.get_help().expect("every kind has a help text");
         names.push(value.get_name().to_owned());

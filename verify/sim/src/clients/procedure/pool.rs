@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     rc::Rc,
 };
 
@@ -43,6 +43,8 @@ pub(crate) struct Procedures {
     dice: Rc<RefCell<Dice>>,
     /// The clients that have not finished, by number, each with its workload; `None` in the shared keyspace.
     running: BTreeMap<usize, (Option<Kind>, Procedure<()>)>,
+    /// The clients that stand for parts of servers. No other client waits for their end.
+    services: BTreeSet<usize>,
     /// The last request of each client that has ended, with its error.
     last_calls: BTreeMap<usize, (Call, Option<Problem>)>,
     pending: BTreeMap<u64, PendingCall>,
@@ -56,6 +58,7 @@ impl Procedures {
             dice: Rc::new(RefCell::new(dice)),
             last_calls: BTreeMap::new(),
             running: BTreeMap::new(),
+            services: BTreeSet::new(),
             pending: BTreeMap::new(),
         }
     }
@@ -69,6 +72,11 @@ impl Procedures {
         let client =
             Client { shared: self.shared.clone(), dice: self.dice.clone(), node: Cell::new(NodeId(0)) };
         self.running.insert(self.running.len(), (kind.into(), Procedure::new(function(client))));
+    }
+
+    /// Makes the next added client a part of a server.
+    pub fn expect_service(&mut self) {
+        self.services.insert(self.running.len());
     }
 
     /// Whether a request belongs to one of these clients.
@@ -131,8 +139,10 @@ impl World {
             (shared.now_us, shared.nodes) = (self.now_us, self.remaining_nodes());
             (shared.healed_us, shared.awaits_moves) = (self.plan.healed_us(), self.awaits_moves());
             shared.boots = self.hosts.iter().map(|host| host.process.as_ref().map(|_| host.boot)).collect();
+            let Procedures { running, services, .. } = &self.procedures;
             shared.is_alone =
-                self.procedures.running.values().all(|(other, _)| *other != kind) && !self.awaits_moves();
+                running.iter().all(|(number, (other, _))| *other != kind || services.contains(number))
+                    && !self.awaits_moves();
         }
         if procedure.resume().is_pending() {
             self.procedures.running.insert(client, (kind, procedure));

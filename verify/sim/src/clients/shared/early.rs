@@ -40,8 +40,8 @@ pub(super) async fn reshard_lost_writes(client: &Customer) -> Option<()> {
     let old = operator::show(client).await?.group;
     before.retain(|item| matches!(item, LostItem::Write(write) if write.group >= old));
     while !before.is_empty() && operator::show(client).await?.group == old {
-        reshard::run_once(client).await;
-        reshard::cancel_any(client).await;
+        reshard::run(client).await?;
+        client.back_off().await;
     }
     // The nodes remove the items of deleted shards in the background.
     client.pause(SECOND).await;

@@ -12,7 +12,6 @@ mod large;
 mod leases;
 mod liveness;
 mod operator;
-mod passes;
 mod redis;
 mod reshard;
 mod restore;
@@ -20,6 +19,7 @@ mod returning;
 mod rewind;
 mod runs;
 mod schedules;
+mod sender;
 mod server;
 mod transfer;
 mod uncopied;
@@ -34,7 +34,7 @@ use std::{
 };
 
 use keyspace::{Command, IdempotencyKey};
-use node::{Op, Reply, ReplyBody, Request};
+use node::{Op, Reply, ReplyBody, Request, catalog::ReshardStage};
 use scenario::swarm::Feature;
 use types::{GroupId, LeaseId, NodeId};
 
@@ -83,6 +83,12 @@ pub(crate) struct Shop {
     connections: Rc<()>,
     /// The reshard that has begun, and may not have ended.
     reshard: RefCell<Option<Presence>>,
+    /// The stage of a reshard in which the nodes' senders do nothing.
+    held_stage: Cell<Option<ReshardStage>>,
+    /// Number of the senders' failed pieces of work.
+    failed_pieces: Cell<u64>,
+    /// Whether the operator has finished, so that no reshard follows.
+    is_closed: Cell<bool>,
     pub outage: RefCell<Option<LastingOutage>>,
     /// Whether the probes of the outage have ended.
     pub is_probed: Cell<bool>,
@@ -212,7 +218,11 @@ fn generation(reply: &Reply) -> u64 {
 impl World {
     /// Creates the clients, if the plan has them.
     pub(crate) fn spawn_shared_clients(&mut self) {
-        self.spawn_customer("operator", operator::run);
+        let shop = self.shop.clone();
+        self.spawn_customer("operator", move |client| async move {
+            operator::run(client).await;
+            shop.is_closed.set(true);
+        });
         for number in 0..2 {
             self.spawn_feature(Feature::Payments, number, users::pay);
             for feature in [Feature::Holders, Feature::Locks] {
@@ -249,6 +259,12 @@ impl World {
                 self.spawn_customer(&format!("uncopied {feature}"), move |client| {
                     uncopied::run(client, feature)
                 });
+            }
+        }
+        if self.plan.has(Feature::Reshard) {
+            for node in (0..self.hosts.len() as u64).map(NodeId) {
+                self.procedures.expect_service();
+                self.spawn_customer(&format!("sender {node}"), move |client| sender::run(client, node));
             }
         }
     }

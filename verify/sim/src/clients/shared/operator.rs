@@ -2,7 +2,7 @@
 
 use node::{
     CatalogAnswer, CatalogOp, KeyspaceInfo, Op, ReplyBody, Request,
-    catalog::{ReshardOp, SuccessorContract},
+    catalog::{ReshardOp, ReshardSettings},
     lost_writes::LostItem,
 };
 use scenario::swarm::{EXCLUSIONS, Feature, Obstacle};
@@ -53,7 +53,6 @@ pub(super) async fn run(mut client: Customer) -> Option<()> {
             }
         } else if is_due(Feature::Reshard, reshard_us) {
             reshard::run(&client).await;
-            reshard::cancel_any(&client).await;
             reshard_us = client.now_us() + client.below(5 * SECOND);
         }
         client.pause(50 * MS).await;
@@ -111,7 +110,7 @@ async fn create_stream(client: &Customer, name: &str) {
 /// Creates the keyspace and its streams. In a later era, repeats the commands that the era may have lost.
 async fn open(client: &Customer) -> Option<()> {
     let (shop, contract) = (&client.shop, client.plan.swarm.as_ref()?.contract());
-    // The answer also shows that the cluster has the version for reshards.
+    // A recovery may have brought a reshard back.
     reshard::cancel_any(client).await;
     if shop.opened_us.get().is_none() || shop.may_have_lost_all() {
         create(client, contract).await;
@@ -147,8 +146,8 @@ async fn request_refused_pair(client: &Customer) {
     let mut refused = catalog(CatalogOp::Create(pair.into_iter().fold(Contract::default(), with_setting)));
     if pair.contains(&Feature::Reshard) {
         client.obtain(&refused).await;
-        let to = SuccessorContract::Moved(Sharding { shards: 2, ..Sharding::ONE });
-        refused = catalog(CatalogOp::Reshard(ReshardOp::Begin(to)));
+        let to = ReshardSettings::new(Sharding::xxh3(2));
+        refused = catalog(CatalogOp::Reshard(ReshardOp::Start(to)));
     }
     let result = client.insist(&refused).await;
     if !result

@@ -1,26 +1,33 @@
-//! The command that reshards. It may be killed in each phase, and may be cancelled at any time.
+//! The operator of a reshard, which the cluster runs. The operator watches it, probes it, and may cancel it at any time.
 
-use keyspace::{LeaseAnswer, LeaseQuery, Query, QueryAnswer};
+use keyspace::{
+    Command, LeaseAnswer, LeaseQuery, Outcome, Query, QueryAnswer, Restore, reshard::passes::PassStep,
+};
 use node::{
     CatalogAnswer, CatalogOp, Op, Reply, ReplyBody, Request,
-    catalog::{ReshardOp, SuccessorContract},
-    senders::PassGoal,
+    catalog::{ReshardJob, ReshardOp, ReshardProgress, ReshardSettings, ReshardStage},
 };
 use scenario::swarm::Feature;
-use types::{LeaseId, Problem, Sharding, contract::KeyHash, shard::split_successor};
-
-use super::{
-    Customer, KEYSPACE,
-    backup::{self, Backup, Source},
-    operator,
-    passes::Passes,
-    request,
-    transfer::Transfer,
+use types::{
+    Contract, ErrorCode, LeaseId, Problem, Sharding,
+    contract::KeyHash,
+    shard::{split_successor, successor_name},
 };
-use crate::world::{failure::Violation, plan::MS};
+
+use super::{Customer, KEYSPACE, request};
+use crate::world::{
+    failure::Violation,
+    plan::{MS, SECOND},
+};
 
 /// Time limit of a phase, which may include an election.
 const PHASE_MS: u64 = 4_000;
+/// Interval at which the operator reads the job.
+const ASK_EVERY_US: u64 = 50 * MS;
+/// Time after the faults for which a job may stand still: twice its longest wait, that for Kafka's transactions.
+const STILL_US_MAX: u64 = 20 * SECOND;
+/// Time after the faults from which the operator cancels a reshard that is only slow, so that the world ends in time.
+const SLOW_US_MAX: u64 = 5 * SECOND;
 
 pub(super) fn phase(op: ReshardOp) -> Request {
     Request::new(KEYSPACE, Op::Catalog(CatalogOp::Reshard(op)))
@@ -35,11 +42,12 @@ fn answer(result: Result<Reply, Problem>) -> Option<CatalogAnswer> {
 pub(super) async fn cancel_any(client: &Customer) {
     client.obtain(&phase(ReshardOp::Cancel { number: None })).await;
     client.shop.reshard.take();
+    client.shop.held_stage.take();
     client.shop.is_resharding.set(false);
 }
 
-/// Tries to create hidden shards. Returns their name and their number.
-pub(super) async fn begin(client: &Customer, contract: SuccessorContract) -> Option<(String, u64)> {
+/// Tries to create the hidden shards of a restore. Returns their name and their number.
+pub(super) async fn begin_restore(client: &Customer, contract: Contract) -> Option<(String, u64)> {
     client.choose_node();
     let begun = client.response(client.send(phase(ReshardOp::Begin(contract)), PHASE_MS)).await;
     let CatalogAnswer::Created { keyspace, .. } = answer(begun)? else { return None };
@@ -47,144 +55,156 @@ pub(super) async fn begin(client: &Customer, contract: SuccessorContract) -> Opt
     Some((keyspace.name, number))
 }
 
-/// Saves each shard from any replica that has reached its last index and revision.
-async fn save(client: &Customer, shards: &[(u64, u64)]) -> Option<Backup> {
-    let mut saved = Backup::default();
-    for (shard, &(index, revision)) in (0..).zip(shards) {
-        while !client.is_cut() {
-            let copy = backup::export(client, shard, Source::Own).await.unwrap_or_default();
-            let head = copy.heads().find(|head| head.index >= index && head.revision >= revision);
-            if let Some(head) = head {
-                client.expect(head.revision == revision, || format!("{head:?} froze at revision {revision}"));
-                saved.0.extend(copy.0);
-                break;
-            }
-            client.back_off().await;
-            client.choose_node();
+/// Tries one reshard, and leaves none running. Returns `None` if the cluster's version has no reshards.
+pub(super) async fn run(client: &Customer) -> Option<()> {
+    let to =
+        Sharding { shards: client.pick(&[1, 2, 3, 4]), hash: client.pick(&[KeyHash::Xxh3, KeyHash::Slots]) };
+    let is_in_chaos = client.in_chaos();
+    let probes_pause = is_in_chaos && client.chance(500);
+    client.shop.is_resharding.set(true);
+    client.shop.held_stage.set(probes_pause.then_some(ReshardStage::Settling));
+    client.choose_node();
+    let started =
+        client.response(client.send(phase(ReshardOp::Start(ReshardSettings::new(to))), PHASE_MS)).await;
+    let is_supported = !started.as_ref().is_err_and(|problem| problem.code == ErrorCode::UnsupportedVersion);
+    if let Some(CatalogAnswer::Started(job)) = answer(started) {
+        client.shop.reshard.replace(Some(client.enter(Feature::Reshard)));
+        let mut watch = Watch { client, state: (*job, ReshardProgress::default()), may_give_up: is_in_chaos };
+        watch.follow(probes_pause).await;
+    }
+    cancel_any(client).await;
+    is_supported.then_some(())
+}
+
+/// The operator's last view of one job.
+struct Watch<'a> {
+    client: &'a Customer,
+    state: (ReshardJob, ReshardProgress),
+    /// Whether the reshard need not succeed.
+    may_give_up: bool,
+}
+
+impl Watch<'_> {
+    fn job(&self) -> &ReshardJob {
+        &self.state.0
+    }
+
+    /// Checks a fact that only a new era may change.
+    fn check(&self, invariant: &'static str, holds: bool, message: String) {
+        if !holds && !self.client.is_cut() {
+            self.client.require(Err(Violation::safety(invariant, message)));
         }
     }
-    (!client.is_cut()).then_some(saved)
-}
 
-/// Copies the keyspace while it serves, up to the freeze. Clients write between the passes.
-async fn copy_live(client: &Customer, number: u64) -> Option<Passes<'_>> {
-    let mut passes = Passes::new(client, number, operator::show(client).await?.contract.shards);
-    let catch_ups = |most: u64| vec![PassGoal::CatchUp; client.below(most + 1) as usize];
-    for goal in [vec![PassGoal::CatchUp], catch_ups(2), vec![PassGoal::Comparison], catch_ups(2)].concat() {
-        passes.round(|_| goal).await.filter(|()| !client.chance(15))?;
-        client.pause(client.below(300 * MS)).await;
+    /// Reads the job, and returns whether it has changed. `None` in a new era, or if another job has replaced it.
+    async fn read(&mut self) -> Option<bool> {
+        let facts = answer(self.client.insist(&phase(ReshardOp::Show)).await)?.into_reshard().ok()?;
+        let state = facts.job.filter(|(job, _)| job.id == self.job().id && !self.client.is_cut())?;
+        Some(std::mem::replace(&mut self.state, state) != self.state)
     }
-    if client.chance(800) {
+
+    /// Waits until the job has at least this stage. `None` if the operator gives up.
+    async fn reach(&mut self, stage: ReshardStage) -> Option<()> {
+        let (client, mut still_us, mut healed_us) = (self.client, 0, 0);
+        // A recovery, or a standby side, may need more time than the faults leave.
+        let must_continue = client.shop.eras.borrow().is_empty() && !client.plan.has(Feature::Standby);
+        while self.job().stage < stage {
+            let failed = client.shop.failed_pieces.get();
+            client.pause(ASK_EVERY_US).await;
+            let has_changed = self.read().await? || client.shop.failed_pieces.get() != failed;
+            if client.in_chaos() {
+                continue;
+            }
+            healed_us += ASK_EVERY_US;
+            still_us = if has_changed { 0 } else { still_us + ASK_EVERY_US };
+            if still_us >= STILL_US_MAX {
+                let message = format!("nothing has happened for {} s in {:?}", still_us / SECOND, self.job());
+                self.check("reshards_continue", !must_continue, message);
+                return None;
+            } else if self.may_give_up && healed_us >= SLOW_US_MAX && (has_changed || !must_continue) {
+                return None;
+            }
+        }
+        Some(())
+    }
+
+    async fn follow(&mut self, probes_pause: bool) -> Option<()> {
+        use ReshardStage::{CatchingUp, Closing, Comparing, Copying, Done, Settling};
+        let client = self.client;
+        if probes_pause {
+            self.probe_pause().await?;
+        } else if self.may_give_up && client.chance(400) {
+            self.reach(client.pick(&[Copying, Comparing, CatchingUp, Settling, Closing, Closing])).await?;
+            client.pause(client.below(30 * MS)).await;
+            self.cancel().await?;
+        }
+        self.reach(Done).await?;
+        client.shop.switches.update(|count| count + u64::from(self.job().stage == Done));
+        Some(())
+    }
+
+    /// Cancels the job, which may switch at the same time.
+    async fn cancel(&mut self) -> Option<()> {
+        let cancel = phase(ReshardOp::Cancel { number: Some(self.job().id) });
+        let is_cancelled = answer(self.client.insist(&cancel).await)? == CatalogAnswer::Cancelled(true);
+        self.read().await?;
+        let message = format!("a cancelled reshard continues as {:?}", self.job());
+        self.check(
+            "frozen_shards_are_closed",
+            !is_cancelled || self.job().stage == ReshardStage::Cancelled,
+            message,
+        );
+        Some(())
+    }
+
+    /// Holds the senders before the pause and in it, and checks the closed shards and a lease that nobody renews.
+    async fn probe_pause(&mut self) -> Option<()> {
+        /// The lease's time to live, which the pause outlasts.
+        const TTL_MS: u64 = 1_500;
+        let client = self.client;
+        self.reach(ReshardStage::Settling).await?;
+        let asked_us = client.now_us();
+        let lease = if client.chance(400) { client.grant(TTL_MS).await } else { None };
+        client.shop.held_stage.set(Some(ReshardStage::LastPass));
+        self.reach(ReshardStage::LastPass).await?;
+        let (number, used_us) = (self.job().number, client.now_us() - asked_us);
+        client.pause(if lease.is_some() { TTL_MS * MS } else { 0 }).await;
+
         client.choose_node();
-        let prepare = phase(ReshardOp::Prepare { number, awaits_standby: client.chance(500) });
-        answer(client.response(client.send(prepare, PHASE_MS)).await)?;
-    }
-    Some(passes)
-}
+        let read = client.call(request(Op::Query(Query::Get { key: b"a/0".to_vec() }))).await;
+        let revisions = Vec::from_iter(self.job().frozen.iter().map(|(_, revision)| *revision));
+        let open = Command::Restore { shard: 0, restore: Restore::Pass(PassStep::Open { revisions }) };
+        let opened = client.call(Request::new(successor_name(KEYSPACE, number), Op::Command(open))).await;
+        let resumed_us = client.now_us();
+        self.read().await?;
+        // A lost attempt ends its pause.
+        let is_held = (self.job().number, self.job().stage) == (number, ReshardStage::LastPass);
+        let message = format!("a strong read after the freeze got {read:?}");
+        self.check("frozen_shards_are_closed", !is_held || read.is_err(), message);
+        let is_open = matches!(opened, Ok(Reply { body: ReplyBody::Outcome(Outcome::Restored { .. }), .. }));
+        self.check(
+            "reshard_copies_match",
+            !is_held || !is_open,
+            "a new shard opens before the last pass".to_owned(),
+        );
 
-/// A lease that nobody renews.
-struct IdleLease {
-    id: LeaseId,
-    /// The time from its request to the end of the freeze.
-    used_us: u64,
-}
-
-impl IdleLease {
-    const TTL_MS: u64 = 1_500;
-
-    /// Checks the lease after a switch or a cancellation that began at `resumed_us`.
-    async fn check(self, client: &Customer, resumed_us: u64) -> Option<()> {
-        let show = request(Op::Query(Query::Lease(LeaseQuery::Show { id: self.id })));
-        let body = client.insist(&show).await.ok()?.body;
-        // A tenth covers the drift of the clocks.
-        let has_time = self.used_us + (client.now_us() - resumed_us) < IdleLease::TTL_MS * MS / 10 * 9;
-        let exists =
-            matches!(body, ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease: Some(_), .. })));
-        let message = format!("lease {} had time left at the freeze, and now gets {body:?}", self.id);
-        client.require(match exists || !has_time || client.is_cut() {
-            true => Ok(()),
-            false => Err(Violation::safety("pause_costs_leases_nothing", message)),
-        });
+        if client.chance(200) {
+            self.cancel().await?;
+        }
+        client.shop.held_stage.take();
+        self.reach(ReshardStage::Done).await?;
+        if let Some((id, _)) = lease.filter(|_| is_held) {
+            let exists = has_lease(client, id).await?;
+            // A tenth covers the drift of the clocks.
+            let has_time = used_us + (client.now_us() - resumed_us) < TTL_MS * MS / 10 * 9;
+            let message = format!("lease {id} had time left at the freeze, and is gone");
+            self.check("pause_costs_leases_nothing", exists || !has_time, message);
+        }
         Some(())
     }
 }
 
-/// Runs the command, and often again after a failure. The new run replaces the hidden shards of the earlier run.
-pub(super) async fn run(client: &Customer) {
-    while run_once(client).await.is_none() && client.in_chaos() && !client.is_cut() && client.chance(800) {
-        client.back_off().await;
-    }
-}
-
-/// Runs the command once. It stops at a failure, and leaves the rest to the next run.
-pub(super) async fn run_once(client: &Customer) -> Option<()> {
-    let to =
-        Sharding { shards: client.pick(&[1, 2, 3, 4]), hash: client.pick(&[KeyHash::Xxh3, KeyHash::Slots]) };
-    client.shop.is_resharding.set(true);
-    let is_live = client.chance(750);
-    let contract = if is_live { SuccessorContract::Live(to) } else { SuccessorContract::Moved(to) };
-    let (successor, number) = begin(client, contract).await?;
-    client.shop.reshard.replace(Some(client.enter(Feature::Reshard)));
-    let passes = if is_live { Some(copy_live(client, number).await?) } else { None };
-    let asked_us = client.now_us();
-    let lease = if is_live && client.chance(250) { client.grant(IdleLease::TTL_MS).await } else { None };
-    let CatalogAnswer::Frozen(shards) = answer(client.insist(&phase(ReshardOp::Freeze { number })).await)?
-    else {
-        return None;
-    };
-    let lease = lease.map(|(id, _)| IdleLease { id, used_us: client.now_us() - asked_us });
-    if lease.is_some() {
-        client.pause(IdleLease::TTL_MS * MS).await;
-    }
-    let closed = |holds: bool, message: String| {
-        client.require(if holds || client.is_cut() {
-            Ok(())
-        } else {
-            Err(Violation::safety("frozen_shards_are_closed", message))
-        });
-    };
-    client.choose_node();
-    let read = client.call(request(Op::Query(Query::Get { key: b"a/0".to_vec() }))).await;
-    closed(read.is_err(), format!("a strong read after the freeze got {read:?}"));
-    let (switch, cancel) = (
-        phase(ReshardOp::Switch { number, awaits_standby: true }),
-        phase(ReshardOp::Cancel { number: Some(number) }),
-    );
-    match client.below(10) {
-        0 => return None,
-        1 => return answer(client.insist(&cancel).await).map(|_| drop(client.shop.reshard.take())),
-        _ if let Some(mut passes) = passes => {
-            if client.chance(100) {
-                let early = client.response(client.send(switch.clone(), PHASE_MS)).await;
-                let violation = Violation::safety(
-                    "reshard_copies_match",
-                    "a switch has preceded the last pass".to_owned(),
-                );
-                client.require(if early.is_ok() { Err(violation) } else { Ok(()) });
-            }
-            passes.round(|shard| PassGoal::Last(shards[shard].0)).await?;
-            passes.round(|_| PassGoal::Close).await?;
-        }
-        _ => {
-            Transfer::new(client, &successor, false).send_all(&save(client, &shards).await?.moved(to)).await?
-        }
-    }
-    let _ending = client.shop.reshard.take();
-    if let Some(lease) = lease {
-        let resumed_us = client.now_us();
-        let is_switch = client.chance(800);
-        answer(client.insist(if is_switch { &switch } else { &cancel }).await)?;
-        client.shop.switches.update(|count| count + u64::from(is_switch));
-        return lease.check(client, resumed_us).await;
-    }
-    if client.chance(600) {
-        return answer(client.insist(&switch).await).map(|_| client.shop.switches.update(|count| count + 1));
-    }
-    let switching = client.send(switch, PHASE_MS);
-    client.pause(client.below(30 * MS)).await;
-    let is_cancelled = answer(client.insist(&cancel).await) == Some(CatalogAnswer::Cancelled(true));
-    let is_switched = client.response(switching).await.is_ok();
-    client.shop.switches.update(|count| count + u64::from(is_switched));
-    closed(!(is_cancelled && is_switched), format!("reshard {number} was both cancelled and switched"));
-    Some(())
+async fn has_lease(client: &Customer, id: LeaseId) -> Option<bool> {
+    let body = client.insist(&request(Op::Query(Query::Lease(LeaseQuery::Show { id })))).await.ok()?.body;
+    Some(matches!(body, ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease: Some(_), .. }))))
 }

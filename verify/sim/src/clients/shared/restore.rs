@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use backup::{Kind, Section, Shard, redis_records::RedisKey};
 use keyspace::{Command, Expect};
-use node::{
-    CatalogOp, Op,
-    catalog::{ReshardOp, SuccessorContract},
-};
+use node::{CatalogOp, Op, catalog::ReshardOp};
 use scenario::swarm::Feature;
 use types::{Contract, ErrorCode};
 
@@ -45,7 +42,7 @@ impl RestoreJob {
         let saved_us = client.now_us();
         let backup = take_whole(client).await?;
         if client.plan.has(Feature::Reshard) && client.chance(500) {
-            reshard::run_once(client).await;
+            reshard::run(client).await;
         }
         client.think().await;
         let switched = Replacement::Switched { has_clients: client.chance(600) };
@@ -150,7 +147,7 @@ impl RestoreJob {
 }
 
 async fn switch_to(client: &Customer, contract: Contract, sections: &Backup) -> Option<()> {
-    let (successor, number) = reshard::begin(client, SuccessorContract::Restored(contract)).await?;
+    let (successor, number) = reshard::begin_restore(client, contract).await?;
     client.insist(&phase(ReshardOp::Freeze { number })).await.ok()?;
     Transfer::new(client, &successor, true).send_all(sections).await?;
     client.insist(&phase(ReshardOp::Switch { number, awaits_standby: true })).await.ok().map(drop)

@@ -203,7 +203,7 @@ impl Receiver<'_> {
         {
             return Ok(StepVerdict::Refused);
         }
-        self.continue_at(revision)?;
+        self.continue_at(if has_bug!(TokenFalls) { 0 } else { revision })?;
         if std::mem::replace(&mut self.passes.sources, sources) == 0 {
             self.records.put(&restore::begun_key(), 0_u64.to_le_bytes().to_vec())?;
         }

@@ -1,0 +1,256 @@
+//! The preview and the start of a reshard. Both ask all nodes, so a reshard that cannot finish never copies.
+
+use access::{Action, Need};
+use axum::{
+    Json,
+    body::Body,
+    http::{HeaderMap, Uri},
+};
+use backups::capacity::Capacity;
+use gateway::{NodeHandle, Scope};
+use node::catalog::{
+    DataKind, ReshardFacts, ReshardOp, ReshardProgress, ReshardSettings,
+    reshard::{STANDBY_NEXT_STEP, already_running, check_movable},
+};
+use quorate_api::{
+    health::HealthState,
+    reshard::{DroppedKind, ReshardJob, ReshardPlan, ReshardRequest},
+};
+use survey::words::{self, counted};
+use tokio::time::Instant;
+use types::{
+    Contract, ErrorCode, Feature, Problem,
+    contract::KeyHash,
+    limits::{LEASES_MAX, SHARDS_MAX},
+    versions,
+};
+
+use super::{CONTRACT_BYTES_MAX, reshard::ask, reshard_report};
+use crate::{HttpProblem, RequestState, body, health, params, path};
+
+/// A valid request, with the keyspace's contracts before and after it.
+struct Wanted {
+    node: NodeHandle,
+    name: String,
+    request: ReshardRequest,
+    old: Contract,
+    new: Contract,
+    facts: ReshardFacts,
+}
+
+/// The obstacles of a reshard, each as a sentence.
+struct Obstacles {
+    /// Those that `force` does not override, since the reshard would only wait or fail.
+    certain: Vec<String>,
+    doubtful: Vec<String>,
+    /// That which only `without_standby` overrides.
+    standby: Option<String>,
+}
+
+impl Wanted {
+    async fn read(
+        state: &RequestState,
+        uri: &Uri,
+        headers: &HeaderMap,
+        body: Body,
+    ) -> Result<Wanted, HttpProblem> {
+        let (node, name, time_limit) = (state.node()?, path::keyspace(uri)?, params::time_limit(headers)?);
+        params::Query::of(uri)?.end("none")?;
+        let facts = ask(state, uri, headers, ReshardOp::Show).await?.into_reshard()?;
+        let bytes =
+            body::read(state, headers, body, Instant::now() + time_limit, CONTRACT_BYTES_MAX).await?.bytes;
+        let invalid = |message: String| HttpProblem::invalid(message, "see GET /v1/openapi.json");
+        let request: ReshardRequest = serde_json::from_slice(&bytes)
+            .map_err(|error| invalid(format!("the body is invalid: {error}")))?;
+        if !(1..=SHARDS_MAX).contains(&request.shards) {
+            return Err(invalid(format!("shards is {}, and must be from 1 to {SHARDS_MAX}", request.shards)));
+        }
+        let known = |name: &str| KeyHash::ALL.iter().copied().find(|hash| hash.name() == name);
+        let unknown = || invalid("hash is neither \"slots\" nor \"xxh3\"".to_owned());
+        let hash = request.hash.as_deref().map(|name| known(name).ok_or_else(unknown)).transpose()?;
+        let old = node.keyspace(Scope::new(name.clone(), time_limit)).await?.0.contract;
+        check_movable(&name, &old)?;
+        versions::require("a reshard", Feature::ReshardJobs.since(), node.cluster_version())?;
+        let new = backups::plan::with_shards(old, request.shards, hash);
+        Ok(Wanted { node, name, request, old, new, facts })
+    }
+
+    async fn plan(&self) -> Result<(ReshardPlan, Obstacles), Problem> {
+        let Wanted { node, name, request, new, facts, .. } = self;
+        let (mut states, silent) = node.peer_reshard_states(name).await?;
+        let own = node.reshard_state(name, facts).await?;
+        states.insert(own.node, own);
+        let capacity = Capacity { states, silent: silent.iter().map(|node| node.0).collect() };
+        let status = node.under(vec![Need::Admin(name.clone().into())]).status().await?;
+        let (keeps, (mut least, mut most)) = (|kind| !request.drop.contains(&kind), capacity.size());
+        if !keeps(DroppedKind::IdempotencyKeys) {
+            (least.records, most.records) = (0, 0);
+        }
+        let (shards, spare_bytes) = (capacity.shards(), capacity.spare_bytes(*new));
+
+        let keyspaces =
+            health::in_body(&status.shards, &status.conditions, &[]).into_iter().flat_map(|it| it.keyspaces);
+        let problems = keyspaces.filter(|it| it.name == *name).flat_map(|it| it.problems);
+        let outages = problems.filter(|it| it.state == HealthState::Outage && !it.nodes.is_empty());
+        let (mut certain, mut doubtful) =
+            (Vec::from_iter(outages.map(|it| it.message)), broken_clients(&capacity, *new));
+        let leases: u64 = shards.iter().map(|it| it.leases).sum();
+        if keeps(DroppedKind::Leases) && leases > LEASES_MAX * u64::from(new.shards) {
+            certain.push(format!("the keyspace has {leases} leases, and a shard holds at most {LEASES_MAX}"));
+        }
+        let of_space = if spare_bytes == Some(0) { &mut certain } else { &mut doubtful };
+        of_space.extend(capacity.lack_of_space(least, *new));
+        doubtful.extend(capacity.excess_of_records(most.records));
+        doubtful
+            .extend(capacity.refused_appends(least, *new).filter(|_| shards.iter().any(|it| it.streams > 0)));
+        let has_degraded = status.groups.iter().any(|it| it.keyspace == *name && it.provisional.is_some());
+        if has_degraded && !silent.is_empty() {
+            let nodes = words::nodes(&silent);
+            doubtful
+                .push(format!("the silent {nodes} may have provisional writes, which a reshard would lose"));
+        }
+        let standby = facts.standby_obstacle.as_ref().filter(|_| !request.without_standby);
+        let standby = standby.map(|obstacle| {
+            format!("the standby side cannot store the new shards of keyspace {name}: {obstacle}")
+        });
+        let advised = standby.iter().map(|obstacle| format!("{obstacle}; {STANDBY_NEXT_STEP}"));
+
+        let plan = ReshardPlan {
+            keyspace: name.clone(),
+            shards: new.shards,
+            hash: new.hash.name().to_owned(),
+            keys: most.keys,
+            bytes: most.bytes,
+            idempotency_keys: most.records,
+            disk_bytes: capacity.disk_bytes(most, *new),
+            spare_bytes,
+            estimated_seconds: most.copy_time(*new).as_secs(),
+            effects: effects(*new),
+            obstacles: certain.iter().chain(&doubtful).cloned().chain(advised).collect(),
+            silent_nodes: capacity.silent.clone(),
+        };
+        Ok((plan, Obstacles { certain, doubtful, standby }))
+    }
+
+    /// Refuses a reshard that cannot finish, or would break clients.
+    async fn check(&self) -> Result<(), Problem> {
+        let Wanted { name, old, new, .. } = self;
+        if self.facts.successor.as_ref().is_some_and(|(_, is_restore)| *is_restore) {
+            return Err(already_running(name));
+        } else if new == old || new.shards == 1 && old.shards == 1 {
+            let message = format!("keyspace {name} already has {}", counted(old.shards.into(), "shard"));
+            return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, "name other shards"));
+        }
+        let Obstacles { certain, doubtful, standby } = self.plan().await?.1;
+        let (code, sentences, next_step) = if !certain.is_empty() {
+            let next_step = "repair the nodes, free disk space or use more shards; see `quorate status`";
+            (ErrorCode::Conflict, [certain, doubtful].concat(), next_step)
+        } else if !doubtful.is_empty() && !self.request.force {
+            (ErrorCode::Conflict, doubtful, "remove these obstacles, or pass --force")
+        } else if let Some(obstacle) = standby {
+            (ErrorCode::Unavailable, vec![obstacle], STANDBY_NEXT_STEP)
+        } else {
+            return Ok(());
+        };
+        Err(Problem::not_applied(code, format!("nothing was changed: {}", sentences.join("; ")), next_step))
+    }
+
+    fn settings(&self) -> ReshardSettings {
+        let kind = |kind: &DroppedKind| match kind {
+            DroppedKind::IdempotencyKeys => DataKind::IdempotencyKeys,
+            DroppedKind::Leases => DataKind::Leases,
+            DroppedKind::Streams => DataKind::Streams,
+            DroppedKind::ProvisionalWrites => DataKind::ProvisionalWrites,
+            DroppedKind::Reservations => DataKind::Reservations,
+        };
+        let mut settings = ReshardSettings::new(self.new.sharding());
+        settings.drop = self.request.drop.iter().map(kind).collect();
+        (settings.without_standby, settings.pause_max_ms) =
+            (self.request.without_standby, self.request.pause_max_ms);
+        settings
+    }
+}
+
+/// A sentence for each kind of client that would break under the new contract.
+fn broken_clients(capacity: &Capacity, new: Contract) -> Vec<String> {
+    let etcd: u64 = capacity.states.values().map(|it| it.etcd_connections).sum();
+    let watches: u64 = capacity.states.values().map(|it| it.watches_without_position).sum();
+    let lines = [
+        (etcd > 0 && new.shards > 1).then(|| {
+            format!("the etcd API has {}, and its clients need one shard", counted(etcd, "connection"))
+        }),
+        (watches > 0).then(|| {
+            format!(
+                "{} would be refused or miss changes, for lack of after=POSITION",
+                counted(watches, "watcher")
+            )
+        }),
+    ];
+    lines.into_iter().flatten().collect()
+}
+
+/// The changes that clients see under the new contract.
+fn effects(new: Contract) -> Vec<String> {
+    let has_several = new.shards > 1;
+    let all = [
+        (true, "the history is gone: resumed watches get COMPACTED, and list again"),
+        (true, "the switch disconnects the subscribers of Redis' keyspace notifications, if these are on"),
+        (true, "a client may give up its lock if the pause outlasts its lease"),
+        (has_several, "revisions of different keys are not comparable"),
+        (
+            has_several,
+            "refused: a list, watch or compaction with one revision for all shards; it needs a position",
+        ),
+        (
+            has_several,
+            "refused: Redis' scripts, transactions and commands with keys in several shards; they need a {tag}",
+        ),
+        (
+            has_several,
+            "refused: etcd's transactions, ranges, watches and locks over several shards, and nested transactions",
+        ),
+        (has_several, "refused: an untagged lock with a brace in its name"),
+        (
+            !new.sharding().has_slots(),
+            "refused: all commands at the Redis Cluster port; they need --hash slots",
+        ),
+        (has_several && new.quota_bytes.is_some(), "each shard has an equal part of the quota"),
+    ];
+    all.into_iter().filter(|(applies, _)| *applies).map(|(_, effect)| effect.to_owned()).collect()
+}
+
+pub(super) async fn preview(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<ReshardPlan>, HttpProblem> {
+    Ok(Json(Wanted::read(&state, &uri, &headers, body).await?.plan().await?.0))
+}
+
+pub(super) async fn start(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<ReshardJob>, HttpProblem> {
+    let needs = [Need::Cluster(Action::Operate), Need::Admin(path::keyspace(&uri)?.into())];
+    state.node()?.check(&needs).await?;
+    let wanted = Wanted::read(&state, &uri, &headers, body).await?;
+    let job = match &wanted.facts.job {
+        // A running reshard has passed the checks, and its shards take space now.
+        Some((job, progress)) if job.stage.is_running() => {
+            match job.settings.sharding() == wanted.new.sharding() {
+                true => reshard_report::job(job, *progress),
+                false => return Err(already_running(&wanted.name).into()),
+            }
+        }
+        _ => {
+            wanted.check().await?;
+            let started =
+                ask(&state, &uri, &headers, ReshardOp::Start(wanted.settings())).await?.into_started()?;
+            reshard_report::job(&started, ReshardProgress::default())
+        }
+    };
+    Ok(Json(job))
+}
