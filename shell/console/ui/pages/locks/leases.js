@@ -1,6 +1,6 @@
 // Reads a keyspace's leases and locks. Each holder or waiter of the lock NAME has the key NAME/LEASE, bound to its
 // lease, so the leases' keys name all locks.
-import { get, path } from '../../lib/api.js';
+import { get, Problem, path } from '../../lib/api.js';
 import { bodyOf, getAll, problemOf } from '../../lib/batch.js';
 import { h } from '../../lib/dom.js';
 import { count } from '../../lib/format.js';
@@ -34,7 +34,12 @@ export class Leases {
 
   /** A reshard changes the number while the page is open. */
   async readShards() {
-    this.shards = (await get(this.url, { read: 'eventual' })).contract.shards;
+    try {
+      this.shards = (await get(this.url, { read: 'eventual' })).contract.shards;
+    } catch (error) {
+      // The next read is denied too, and names the permission that this page needs.
+      if (!(error instanceof Problem && error.status === 403)) throw error;
+    }
   }
 
   /** @param {Selection} selection */
