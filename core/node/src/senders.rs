@@ -68,10 +68,12 @@ pub struct ShardContents {
     pub reservations: u64,
     /// The memory of the notes for the next pass, in percent of its limit.
     pub notes_percent: u64,
+    /// The idempotency records that a new shard on this node has so far; `None` without such a shard.
+    pub received: Option<Summary>,
 }
 
 impl ShardContents {
-    fn of(store: &Store, group: GroupId) -> Result<ShardContents, StoreError> {
+    fn of(store: &Store, group: GroupId, new: Option<GroupId>) -> Result<ShardContents, StoreError> {
         let records = provisional::Records::of(store, group);
         let (totals, mut pending) = (records.totals()?, 0);
         for write in stored_writes(store, group)? {
@@ -86,6 +88,7 @@ impl ShardContents {
                 + pending,
             reservations: totals.reservations,
             notes_percent: store.notes_percent(group),
+            received: new.map(|new| Summary::of(store, new)).transpose()?,
         })
     }
 }
@@ -197,7 +200,8 @@ impl Senders {
             });
         };
         let clock_ms = replica.replica_clock_ms(now.mono_ms);
-        let contents = ShardContents::of(store, group).map_err(unreadable)?;
+        let witness = successor.groups().find(|new| raft.get(*new).is_some());
+        let contents = ShardContents::of(store, group, witness).map_err(unreadable)?;
         let slot = match self.0.get(&group) {
             Some((_, slot)) => slot.clone(),
             None if order.goal == PassGoal::CatchUp => {
@@ -253,7 +257,6 @@ impl Senders {
         }
         if loan.sender().wants_witness() {
             // A fork would be newer, but its copy of a full memtable would stall the clients.
-            let witness = successor.groups().find(|new| raft.get(*new).is_some());
             loan.sender().set_witness(witness.map(|new| (store.checkpoint_of(&[new]), new)));
         }
         Ok(loan)

@@ -100,11 +100,16 @@ impl Capacity {
         ))
     }
 
-    /// A sentence about the limit of idempotency keys, if a new shard may get this many, and would forget some.
+    /// The lowest limit of idempotency keys that a node's configuration sets.
+    pub fn records_max(&self) -> Option<u64> {
+        self.states.values().filter_map(|state| state.idempotency_keys_max).min()
+    }
+
+    /// A sentence about that limit, if a new shard gets this many keys, and would forget some.
     pub fn excess_of_records(&self, records: u64) -> Option<String> {
-        let most = self.states.values().filter_map(|state| state.idempotency_keys_max).min()?;
+        let most = self.records_max()?;
         (most < records).then(|| {
-            format!("each new shard gets up to {records} idempotency keys, and limits.idempotency_keys_max is {most}")
+            format!("each new shard gets at least {records} idempotency keys, and limits.idempotency_keys_max is {most}")
         })
     }
 }

@@ -34,13 +34,22 @@ pub struct ReshardSettings {
     pub without_standby: bool,
     /// The longest pause, in milliseconds. The reshard fails instead of a longer one.
     pub pause_max_ms: Option<u64>,
+    /// The nodes' limit of idempotency keys. The reshard fails instead of a new shard that forgets chosen keys early.
+    pub idempotency_keys_max: Option<u64>,
 }
 
 impl ReshardSettings {
     /// The settings that keep all data, and wait for the standby nodes.
     pub fn new(to: Sharding) -> ReshardSettings {
         let (shards, hash) = (to.shards, to.hash.name().to_owned());
-        ReshardSettings { shards, hash, drop: BTreeSet::new(), without_standby: false, pause_max_ms: None }
+        ReshardSettings {
+            shards,
+            hash,
+            drop: BTreeSet::new(),
+            without_standby: false,
+            pause_max_ms: None,
+            idempotency_keys_max: None,
+        }
     }
 
     /// The new shards.
@@ -221,6 +230,8 @@ pub struct SenderReport {
     pub keys: u64,
     /// Their other data.
     pub counts: BTreeMap<DataKind, u64>,
+    /// Whether a new shard on the node exceeds [`ReshardSettings::idempotency_keys_max`]; `None` without such a shard.
+    pub cuts_idempotency_keys: Option<bool>,
     /// The reason why the node cannot continue.
     pub failure: Option<Problem>,
 }

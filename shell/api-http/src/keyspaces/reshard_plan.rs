@@ -45,6 +45,8 @@ struct Obstacles {
     doubtful: Vec<String>,
     /// That which only `without_standby` overrides.
     standby: Option<String>,
+    /// The limit of idempotency keys. Only the copy shows how many different keys the old shards have.
+    records_max: Option<u64>,
 }
 
 impl Wanted {
@@ -100,7 +102,7 @@ impl Wanted {
         }
         let of_space = if spare_bytes == Some(0) { &mut certain } else { &mut doubtful };
         of_space.extend(capacity.lack_of_space(least, *new));
-        doubtful.extend(capacity.excess_of_records(most.records));
+        doubtful.extend(capacity.excess_of_records(least.records));
         doubtful
             .extend(capacity.refused_appends(least, *new).filter(|_| shards.iter().any(|it| it.streams > 0)));
         let has_degraded = status.groups.iter().any(|it| it.keyspace == *name && it.provisional.is_some());
@@ -129,11 +131,13 @@ impl Wanted {
             obstacles: certain.iter().chain(&doubtful).cloned().chain(advised).collect(),
             silent_nodes: capacity.silent.clone(),
         };
-        Ok((plan, Obstacles { certain, doubtful, standby }))
+        let records_max =
+            capacity.records_max().filter(|_| keeps(DroppedKind::IdempotencyKeys) && !request.force);
+        Ok((plan, Obstacles { certain, doubtful, standby, records_max }))
     }
 
-    /// Refuses a reshard that cannot finish, or would break clients.
-    async fn check(&self) -> Result<(), Problem> {
+    /// Refuses a reshard that cannot finish, or would break clients. Returns the settings of its job.
+    async fn check(&self) -> Result<ReshardSettings, Problem> {
         let Wanted { name, old, new, .. } = self;
         if self.facts.successor.as_ref().is_some_and(|(_, is_restore)| *is_restore) {
             return Err(already_running(name));
@@ -141,7 +145,7 @@ impl Wanted {
             let message = format!("keyspace {name} already has {}", counted(old.shards.into(), "shard"));
             return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, "name other shards"));
         }
-        let Obstacles { certain, doubtful, standby } = self.plan().await?.1;
+        let Obstacles { certain, doubtful, standby, records_max } = self.plan().await?.1;
         let (code, sentences, next_step) = if !certain.is_empty() {
             let next_step = "repair the nodes, free disk space or use more shards; see `quorate status`";
             (ErrorCode::Conflict, [certain, doubtful].concat(), next_step)
@@ -150,12 +154,12 @@ impl Wanted {
         } else if let Some(obstacle) = standby {
             (ErrorCode::Unavailable, vec![obstacle], STANDBY_NEXT_STEP)
         } else {
-            return Ok(());
+            return Ok(self.settings(records_max));
         };
         Err(Problem::not_applied(code, format!("nothing was changed: {}", sentences.join("; ")), next_step))
     }
 
-    fn settings(&self) -> ReshardSettings {
+    fn settings(&self, records_max: Option<u64>) -> ReshardSettings {
         let kind = |kind: &DroppedKind| match kind {
             DroppedKind::IdempotencyKeys => DataKind::IdempotencyKeys,
             DroppedKind::Leases => DataKind::Leases,
@@ -164,6 +168,7 @@ impl Wanted {
             DroppedKind::Reservations => DataKind::Reservations,
         };
         let mut settings = ReshardSettings::new(self.new.sharding());
+        settings.idempotency_keys_max = records_max;
         settings.drop = self.request.drop.iter().map(kind).collect();
         (settings.without_standby, settings.pause_max_ms) =
             (self.request.without_standby, self.request.pause_max_ms);
@@ -246,9 +251,8 @@ pub(super) async fn start(
             }
         }
         _ => {
-            wanted.check().await?;
-            let started =
-                ask(&state, &uri, &headers, ReshardOp::Start(wanted.settings())).await?.into_started()?;
+            let settings = wanted.check().await?;
+            let started = ask(&state, &uri, &headers, ReshardOp::Start(settings)).await?.into_started()?;
             reshard_report::job(&started, ReshardProgress::default())
         }
     };

@@ -89,6 +89,11 @@ impl Summary {
         self.chosen.keys + self.queue(KeyKind::Automatic).keys
     }
 
+    /// Whether a limit of `keys_max` has forgotten chosen keys before their time, or is about to.
+    pub fn cuts_chosen_keys(&self, keys_max: u64) -> bool {
+        self.chosen.is_cut || self.chosen.keys > keys_max
+    }
+
     /// Whether a key can be forgotten, and is `slack_ms` older than that needs.
     pub fn is_overdue(&self, retention: Retention, slack_ms: u64) -> bool {
         KeyKind::ALL.into_iter().any(|kind| {

@@ -66,7 +66,7 @@ pub(super) fn with_round(job: ReshardJob, stage: ReshardStage) -> ReshardJob {
 /// The job after a round that all senders have completed, at this time of day.
 ///
 /// # Errors
-/// If no pass will be short enough for the longest pause.
+/// If no pass will be short enough for the longest pause, or the new shards cannot keep the idempotency keys.
 pub(super) fn after_round(
     job: &ReshardJob,
     reports: &[SenderReport],
@@ -79,6 +79,7 @@ pub(super) fn after_round(
     for (kind, count) in reports.iter().flat_map(|it| &it.counts) {
         *next.counts.entry(*kind).or_default() += count;
     }
+    check_records(&next, reports)?;
     match job.stage {
         Comparing => return Ok(with_round(next, CatchingUp)),
         LastPass => return Ok(with_round(next, Closing)),
@@ -103,6 +104,23 @@ pub(super) fn after_round(
             ReshardJob { stage: Freezing, paused_ms: Some(wall_ms), ..next }
         }
     })
+}
+
+/// Fails if the old shards' idempotency keys do not fit into one shard. Their sum is only an upper bound, since old
+/// shards may have copies of the same keys. So the new shards decide, if a sender's node has one.
+fn check_records(job: &ReshardJob, reports: &[SenderReport]) -> Result<(), Problem> {
+    let sum = job.counts.get(&DataKind::IdempotencyKeys).copied().unwrap_or(0);
+    let cuts = reports.iter().filter_map(|it| it.cuts_idempotency_keys).max();
+    match job.settings.idempotency_keys_max {
+        Some(most) if sum > most && cuts != Some(false) => Err(Problem::not_applied(
+            ErrorCode::InvalidArgument,
+            format!(
+                "each new shard gets more idempotency keys than limits.idempotency_keys_max, which is {most}"
+            ),
+            "raise the limit, or pass --drop idempotency-keys or --force",
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Adapts the pace to a complete pass. Returns `None` if another pass follows, and otherwise whether this one was short.
