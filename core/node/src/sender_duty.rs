@@ -116,7 +116,11 @@ impl SenderDuty {
 
     /// The pieces of work that are due, and may run at the same time. Unless the job is urgent, the shards take turns.
     pub fn orders(&mut self, now_ms: u64) -> Vec<PassOrder> {
-        let job = &self.job;
+        let (job, has_turn) = (&self.job, self.job.has_turn(self.node));
+        // Before its first pass, a shard has no notes to keep small.
+        if !has_turn && job.stage == ReshardStage::Copying && job.passes == 1 {
+            return Vec::new();
+        }
         let waiting_ms = match job.stage {
             ReshardStage::Preparing => PREPARING_PASS_EVERY_MS,
             stage if stage.is_paused() => u64::MAX,
@@ -126,13 +130,14 @@ impl SenderDuty {
             let backoff_ms = shard.failing_since_ms.map_or(0, |since_ms| {
                 ((shard.worked_ms - since_ms) / 4).clamp(RETRY_AFTER_MS.0, RETRY_AFTER_MS.1)
             });
-            let rest_ms = if shard.is_done && !shard.has_waiting_pass { waiting_ms } else { backoff_ms };
+            let waits = shard.is_done || !has_turn;
+            let rest_ms = if waits && !shard.has_waiting_pass { waiting_ms } else { backoff_ms };
             self.failure.is_none() && now_ms.saturating_sub(shard.worked_ms) >= rest_ms
         }));
         due.sort_by_key(|(_, shard)| shard.worked_ms);
         due.truncate(if job.is_urgent() { usize::MAX } else { 1 });
         let order = |(&number, shard): (&u32, &mut ShardDuty)| {
-            shard.has_waiting_pass |= shard.is_done;
+            shard.has_waiting_pass |= shard.is_done || !has_turn;
             let goal = if shard.has_waiting_pass { PassGoal::CatchUp } else { goal(job, number) };
             PassOrder {
                 keyspace: job.keyspace.clone(),

@@ -163,6 +163,8 @@ pub struct ReshardJob {
     pub senders: Vec<NodeId>,
     /// The number of the work that the senders owe a report on.
     pub round: u64,
+    /// The number of the nodes that have finished the round, while they [take turns](ReshardJob::has_turn).
+    pub turn: usize,
     /// The number of the attempt's passes that have begun.
     pub passes: u64,
     /// The pace.
@@ -189,6 +191,13 @@ impl ReshardJob {
     /// Whether the senders run at full speed.
     pub fn is_urgent(&self) -> bool {
         self.pace.level > 0 || self.pace.follows_few_rows || self.stage.is_paused()
+    }
+
+    /// Whether a node may do the round's work. Every sender loads all nodes of the new shards, so they begin one after
+    /// the other, unless the job is urgent.
+    pub fn has_turn(&self, node: NodeId) -> bool {
+        let earlier = BTreeSet::from_iter(self.senders.iter().filter(|sender| **sender < node));
+        self.is_urgent() || earlier.len() <= self.turn
     }
 
     /// The progress, given the reports on the current round.

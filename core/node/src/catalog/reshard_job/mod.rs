@@ -167,6 +167,7 @@ pub(super) async fn start(
             number: 0,
             senders: Vec::new(),
             round: 0,
+            turn: 0,
             passes: 0,
             pace: Pace::default(),
             frozen: Vec::new(),

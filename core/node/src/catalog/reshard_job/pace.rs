@@ -50,8 +50,12 @@ fn hurry(job: &mut ReshardJob) -> bool {
     true
 }
 
-/// The job at a higher pace, if the notes of a sender would otherwise overflow within the current round.
+/// The job with the next node's turn. Or at a higher pace, if the notes of a sender would overflow within the round.
 pub(super) fn during_round(job: &ReshardJob, reports: &[SenderReport]) -> Option<ReshardJob> {
+    let turn = reports.iter().filter(|it| it.took_ms.is_some()).count();
+    if turn > job.turn && !job.is_urgent() {
+        return Some(ReshardJob { turn, ..job.clone() });
+    }
     let most = NOTES_PERCENT_MAX.get(job.pace.level).filter(|_| !job.stage.is_paused())?;
     let mut next = reports.iter().any(|it| it.notes_percent > *most).then(|| job.clone())?;
     hurry(&mut next).then_some(next)
@@ -60,7 +64,7 @@ pub(super) fn during_round(job: &ReshardJob, reports: &[SenderReport]) -> Option
 /// The job with the order for another round.
 pub(super) fn with_round(job: ReshardJob, stage: ReshardStage) -> ReshardJob {
     let is_pass = !matches!(stage, ReshardStage::Comparing | ReshardStage::Closing);
-    ReshardJob { stage, round: job.round + 1, passes: job.passes + u64::from(is_pass), ..job }
+    ReshardJob { stage, round: job.round + 1, turn: 0, passes: job.passes + u64::from(is_pass), ..job }
 }
 
 /// The job after a round that all senders have completed, at this time of day.
