@@ -1,15 +1,22 @@
-//! The nodes' facts for planning a reshard or a restore, for a caller.
+//! The nodes' facts for planning a reshard or a restore, for a caller, and the audit of a reshard's outcome.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use access::Need;
 use futures_util::future::BoxFuture;
-use node::catalog::ReshardFacts;
+use node::catalog::{ReshardFacts, ReshardStage, reshard_job};
 use quorate_api::reshard::ReshardState;
 use tokio::time::Instant;
 use types::{NodeId, Problem};
 
-use crate::{access::reshard_facts::ASK_TIMEOUT, handle::NodeHandle, peers::Question};
+use crate::{
+    access::{
+        audit::{Audit, Event, Outcome},
+        reshard_facts::ASK_TIMEOUT,
+    },
+    handle::NodeHandle,
+    peers::Question,
+};
 
 impl NodeHandle {
     /// Completes this node's answer to `ReshardOp::Show`, whose permission the caller has. The result names no reshard.
@@ -52,3 +59,25 @@ impl NodeHandle {
 
 /// See [`NodeHandle::peer_reshard_states`].
 type PeerStates = (BTreeMap<u64, ReshardState>, Vec<NodeId>);
+
+/// Notes the outcome of each reshard in the audit log, until the node stops. No request passes the gate for it. Every
+/// node notes it, so no single failure loses the record.
+pub(crate) async fn audit_outcomes(node: &NodeHandle, audit: &Audit) {
+    let (mut facts, mut known) = (node.facts().clone(), None::<BTreeSet<(String, u64)>>);
+    loop {
+        let mut jobs = reshard_job::among(&facts.borrow_and_update());
+        // A cancellation has the record of its request.
+        jobs.retain(|job| matches!(job.stage, ReshardStage::Done | ReshardStage::Failed));
+        let earlier = known.replace(jobs.iter().map(|job| (job.keyspace.clone(), job.id)).collect());
+        for job in jobs {
+            let resource = format!("keyspace {}", job.keyspace);
+            if earlier.as_ref().is_some_and(|earlier| !earlier.contains(&(job.keyspace.clone(), job.id))) {
+                let outcome = job.error.as_ref().map_or(Outcome::Allowed, Outcome::of);
+                audit.note(Event::of_node("switch shards", resource, outcome));
+            }
+        }
+        if facts.changed().await.is_err() {
+            return;
+        }
+    }
+}

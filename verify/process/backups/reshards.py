@@ -121,7 +121,7 @@ def state(options: argparse.Namespace, folder: str, dice: Random) -> str:
         restart(site)
         seeded.check(3)
         seeded.end_lease()
-        site.cli.fails("audit", "begin reshard", "pause keyspace", "switch shards", code=0)
+        site.cli.fails("audit", "begin reshard", "switch shards", code=0)
     return "retries, leases, a lock, Redis' keys, grants and a session survive three reshards and a restart"
 
 

@@ -3,11 +3,11 @@
 use access::{Change, Need, Protected};
 use axum::{Json, http::Method};
 use gateway::streams::NodeStreams;
-use node::{CatalogOp, Op, Options, Request};
+use node::{CatalogOp, Op, Options, Request, catalog::ReshardOp};
 use quorate_api::access::{Protection, Protections};
 use stream::{Query, consume::Streams};
 use tokio::time::Instant;
-use types::contract::Read;
+use types::{ErrorCode, Problem, contract::Read};
 
 use super::{Call, ChangeResult, changing, reading};
 use crate::{
@@ -53,6 +53,7 @@ async fn list(call: Call) -> Result<Json<Protections>, HttpProblem> {
 async fn protect(call: Call) -> ChangeResult {
     let protected = protected(&call)?;
     check_exists(&call, &protected).await?;
+    check_no_loss(&call, &protected.keyspace).await?;
     call.change(vec![Change::Protect(protected)]).await
 }
 
@@ -84,4 +85,19 @@ async fn check_exists(call: &Call, Protected { keyspace, stream }: &Protected) -
         .query(Query::Stream { stream })
         .await?;
     Ok(())
+}
+
+/// Fails while a reshard runs that leaves data behind, since its switch asks no protection. Other reshards keep all data.
+async fn check_no_loss(call: &Call, keyspace: &str) -> Result<(), HttpProblem> {
+    let node = call.node.under(vec![Need::AdminOrOperator(keyspace.to_owned().into())]);
+    let show = Request::new(keyspace, Op::Catalog(CatalogOp::Reshard(ReshardOp::Show)));
+    let reply = node.request(show, params::time_limit(&call.headers)?).await?;
+    let job = reply.body.into_catalog()?.into_reshard()?.job;
+    if job.is_none_or(|(job, _)| !job.stage.is_running() || job.settings.drop.is_empty()) {
+        return Ok(());
+    }
+    let message =
+        format!("a running reshard of keyspace {keyspace} drops data, which no protection can prevent");
+    let next_step = format!("run `quorate keyspace reshard {keyspace} --cancel` first, or wait for its end");
+    Err(Problem::not_applied(ErrorCode::Conflict, message, next_step).into())
 }

@@ -164,6 +164,7 @@ impl Gateway {
                 self.access().run(),
                 node.follow_issuers(),
                 self.audit().clone().run(),
+                crate::reshards::audit_outcomes(&node, self.audit()),
                 recovery::serve(&node, self.data_dir())
             );
         })

@@ -99,7 +99,7 @@ impl Event {
     }
 
     /// An event without a caller.
-    pub(super) fn of_node(action: &str, resource: String, outcome: Outcome) -> Event {
+    pub(crate) fn of_node(action: &str, resource: String, outcome: Outcome) -> Event {
         Event {
             api: None,
             address: None,
