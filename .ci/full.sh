@@ -24,7 +24,7 @@ done
 
 step sim_swarm computes 90 "1,000 seeds of the swarm, in which each pair of features overlaps or is excluded" simulator
 step_sim_swarm() {
-    simulate swarm/swarm.toml 0..1000 --pairs --require-pairs
+    simulate swarm/swarm.toml 0..1000 --pairs --require-pairs --require-marks verify/sim/marks/swarm.txt
 }
 
 step sim_regions computes 40 "300 seeds of the swarm with switches and a promotion" simulator

@@ -204,6 +204,7 @@ pub const MARKS: &[(&str, &str)] = &[
     ("backup_cut_confirmed", "The forks of a backup had no decision between them"),
     ("passes_opened", "A new shard opened with the data of a reshard's passes"),
     ("reshard_taken_over", "A new leader of the meta group continued a reshard"),
+    ("reshard_slowed_writes", "A reshard slowed the writes, since its passes did not get shorter"),
     ("reshard_attempt_lost", "A reshard began again, since it had lost a sender"),
     ("standby_cut_stored", "The standby side had stored a cut"),
     ("checkpoint_waits_for_cut", "A standby node held its checkpoint, since no cut covered it"),

@@ -44,7 +44,10 @@ fn hurry(job: &mut ReshardJob) -> bool {
     job.pace = Pace { level: job.pace.level + 1, last_took_ms: None, ..job.pace };
     let remedy = match job.pace.write_delay_ms() {
         0 => "the nodes now copy at full speed".to_owned(),
-        delay_ms => format!("its writes now wait up to {delay_ms} ms"),
+        delay_ms => {
+            types::mark!("reshard_slowed_writes");
+            format!("its writes now wait up to {delay_ms} ms")
+        }
     };
     job.changes.push(format!("keyspace {} changes too fast for the passes, so {remedy}", job.keyspace));
     true

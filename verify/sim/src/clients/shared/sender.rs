@@ -6,7 +6,7 @@ use backups::{NodeCalls, PassBudget, continue_pass};
 use keyspace::reshard::passes::SenderProgress;
 use node::{
     CatalogAnswer, ReplyBody,
-    catalog::{ReshardJob, reshard_job},
+    catalog::{ReshardJob, SenderReport, reshard_job},
     sender_duty::SenderDuty,
     senders::{PassOrder, ShardContents},
 };
@@ -43,6 +43,7 @@ async fn own_job(client: &Customer) -> Option<ReshardJob> {
 /// Works until the duty's attempt is over, or the node's process ends.
 async fn serve(client: &Customer, mut duty: SenderDuty) -> Option<()> {
     let (boot, now_ms) = (client.boot()?, || client.now_us() / MS);
+    let seems_busy = client.chance(250);
     while duty.follow(&own_job(client).await?, now_ms()) && client.boot() == Some(boot) {
         let is_held = client.shop.held_stage.get() == Some(duty.job().stage);
         let orders = if is_held { Vec::new() } else { duty.orders(now_ms()) };
@@ -60,7 +61,9 @@ async fn serve(client: &Customer, mut duty: SenderDuty) -> Option<()> {
             duty.note(order, result, now_ms());
         }
         if let Some(report) = duty.report(now_ms()) {
-            let request = reshard_job::report_request(duty.job(), client.node.get(), report.clone());
+            let sent =
+                if seems_busy && client.in_chaos() { of_busy_keyspace(&report) } else { report.clone() };
+            let request = reshard_job::report_request(duty.job(), client.node.get(), sent);
             match client.response(client.send(request, TIME_LIMIT_MS)).await.map(|reply| reply.body) {
                 Ok(ReplyBody::Catalog(CatalogAnswer::Reported(true))) => duty.confirm(report, now_ms()),
                 _ => client.back_off().await,
@@ -72,6 +75,17 @@ async fn serve(client: &Customer, mut duty: SenderDuty) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// A report as if each pass also had a large load that never shrinks. No world has so many writes, and the pace rises.
+fn of_busy_keyspace(report: &SenderReport) -> SenderReport {
+    const ROWS: u64 = 50_000;
+    const TOOK_MS: u64 = 2_000;
+    SenderReport {
+        rows: report.rows + ROWS,
+        took_ms: report.took_ms.map(|ms| ms + TOOK_MS),
+        ..report.clone()
+    }
 }
 
 /// Runs one piece of work. `None` if the node is down.
