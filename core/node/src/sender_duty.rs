@@ -172,11 +172,14 @@ impl SenderDuty {
             }
         };
         shard.failing_since_ms = None;
+        // A waiting pass may delay the round's work for long. Without its progress, the node would count as lost.
+        if !shard.is_done {
+            shard.latest = Some((progress, contents));
+        }
         if shard.has_waiting_pass {
             shard.has_waiting_pass = !progress.is_done;
             return;
         }
-        shard.latest = Some((progress, contents));
         shard.is_done = progress.is_done
             && match order.goal {
                 PassGoal::CatchUp => true,

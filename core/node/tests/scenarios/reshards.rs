@@ -1,7 +1,7 @@
 //! Reshards beside other mechanisms.
 
 use keyspace::{
-    Command, LeaseAnswer, LeaseCommand, LeaseQuery, LockWait, Query, QueryAnswer, Restore,
+    Command, IdempotencyKey, LeaseAnswer, LeaseCommand, LeaseQuery, LockWait, Query, QueryAnswer, Restore,
     reshard::passes::{PassStep, SenderProgress, StepVerdict},
     restore::REVISIONS_SKIPPED,
 };
@@ -200,6 +200,26 @@ fn passes_that_do_not_get_shorter_slow_the_writes_more_and_more() {
     assert_eq!(delays[0], (false, 0));
     assert_eq!(delays[1..], [0, 40, 80, 180, 380, 780].map(|delay_ms| (true, delay_ms)));
     assert_eq!(job.stage, ReshardStage::Comparing);
+}
+
+#[test]
+fn a_limit_of_idempotency_keys_counts_the_copies_in_the_old_shards_once() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let at = cluster.elect();
+    for number in 0..6 {
+        let Op::Command(command) = put(&format!("k{number}"), "1") else { panic!("a put is a command") };
+        let key = IdempotencyKey::new(format!("order-{number}").into()).unwrap();
+        cluster.call(at, Op::Once(key, command)).unwrap();
+    }
+    Reshard::freeze(&mut cluster, at, 4).switch(&mut cluster);
+    for (most, outcome) in [(5, ReshardStage::Failed), (6, ReshardStage::Done)] {
+        let mut settings = ReshardSettings::new(Sharding::xxh3(2));
+        settings.idempotency_keys_max = Some(most);
+        call(&mut cluster, at, "default", phase(ReshardOp::Start(settings))).unwrap();
+        cluster.run_ms(500);
+        let job = Reshard { at, duties: Vec::new() }.run_to(&mut cluster, outcome);
+        assert_eq!(job.error.is_some_and(|it| it.message.contains("idempotency_keys_max")), most == 5);
+    }
 }
 
 #[test]
