@@ -173,13 +173,17 @@ impl World {
 
     pub async fn reshard(&self, dice: &mut fastrand::Rng) -> Result<(), Stuck> {
         let from = self.clock.ms();
-        let attempt = async || self.quorate(&self.reshard_words(dice).await?).await;
+        let attempt = async || {
+            // A fault can end the command before its reshard.
+            self.check_no_reshard().await?;
+            self.quorate(&self.reshard_words(dice).await?).await
+        };
         self.eventually(Check::Command, Some(Reshard), "a reshard", attempt).await?;
         self.acted(Reshard, from);
         Ok(())
     }
 
-    /// Sends Ctrl-C or `kill -9` to a reshard, and cancels the rest.
+    /// Sends Ctrl-C or `kill -9` to the command of a reshard, and then cancels the reshard or lets the cluster finish it.
     pub async fn interrupt_reshard(&self, dice: &mut fastrand::Rng) -> Result<(), Stuck> {
         let Ok(words) = self.reshard_words(dice).await else { return Ok(()) };
         let from = self.clock.ms();
@@ -197,13 +201,32 @@ impl World {
             .eventually(Check::Command, Some(Reshard), "the end of an interrupted reshard", attempt)
             .await?
         {
-            self.insist(Reshard, "keyspace reshard default --cancel").await?;
+            if dice.bool() {
+                self.insist(Reshard, "keyspace reshard default --cancel").await?;
+            }
+            let has_ended = async || self.check_no_reshard().await;
+            self.eventually(
+                Check::Command,
+                Some(Reshard),
+                "the end of a reshard without its command",
+                has_ended,
+            )
+            .await?;
         }
         self.was_active(Reshard, self.since(from));
         Ok(())
     }
 
-    /// Pauses the keyspace for as long as a large copy would, and cancels the reshard.
+    /// Fails while the cluster runs a reshard.
+    async fn check_no_reshard(&self) -> Result<(), String> {
+        let job = &self.get(&format!("{SHARED}/reshard")).await?["job"];
+        (job.is_null() || job["ended_ms"].is_u64())
+            .then_some(())
+            .ok_or_else(|| format!("it still runs: {job}"))
+    }
+
+    /// Pauses the keyspace for several seconds, and cancels the pause. Only a restore into other shards lets its client
+    /// choose the length of the pause, so these are the requests of such a restore.
     async fn abandon_reshard(&self, dice: &mut fastrand::Rng) -> Result<(), Stuck> {
         if let Err(error) = self.pause_keyspace(dice).await {
             self.tell(&format!("no pause: {error}"));
@@ -214,9 +237,9 @@ impl World {
     async fn pause_keyspace(&self, dice: &mut fastrand::Rng) -> Result<(), String> {
         let (node, path) = (self.shuffled_members()[0], format!("{SHARED}/reshard"));
         let (process, starts) = (&self.cluster.nodes[node], self.cluster.nodes[node].starts().await);
-        let begun = self
-            .ask_node(node, Method::POST, &path, json!({"shards": self.other_shards(dice).await?}))
-            .await?;
+        let mut contract = self.get(SHARED).await?["contract"].take();
+        contract["shards"] = self.other_shards(dice).await?.into();
+        let begun = self.ask_node(node, Method::POST, &format!("{path}?restore=true"), contract).await?;
         let freeze = format!("{path}/freeze?reshard={}", number(&begun, "number")?);
         self.ask_node(node, Method::POST, &freeze, Value::Null).await?;
         self.tell("a reshard has paused the keyspace");
