@@ -556,9 +556,15 @@ step_reshards() {
 }
 
 step live_reshards works 15 "a keyspace grows from 1 to 24 shards while it serves, and its books stay exact" \
-    release releases python-client kafka-libraries mount
+    release python-client kafka-libraries mount
 step_live_reshards() {
-    with_old_release backups/live_reshards
+    process_in_venv backups/live_reshards
+}
+
+step reshard_jobs works 10 "the cluster runs a reshard through kills and upgrades, refuses one, and frees its space" \
+    release releases python-client mount
+step_reshard_jobs() {
+    with_old_release backups/reshard_jobs
 }
 
 source .ci/grown.sh

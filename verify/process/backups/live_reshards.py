@@ -6,25 +6,36 @@ It needs the Python client and confluent-kafka.
 
 import argparse
 import json
-import os
 import re
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 from typing import Any
 
-from backup_cluster import STEADY_LEADER, BackupSite, Cli, last_object
+from backup_cluster import STEADY_LEADER, BackupSite, last_object
 
 # isort: split
 import harness
 from books import Books
 from disaster_recovery.region_cluster import CHANGE_S, EAST, WEST, RegionCluster, is_far
 from disaster_recovery.returning_clients import Site
-from harness.cluster import FLOOR_VERSION, Cluster, wait_until
+from harness.cluster import Cluster, wait_until
+from harness.held_reshards import (
+    OpenTransaction,
+    add_standby_node,
+    in_pause,
+    is_paused,
+    job,
+    stopped,
+    wait_announced,
+    wait_job,
+)
 from harness.request_gate import RequestGate
 from http_api.jobs import Queue, text
 from parts import WAIT_S, equal
-from resharding import contract, held, is_paused, shards_of
+from paused_requests import put
+from resharding import contract, held, shards_of
 from rewinds import put_keys
 from storage.disk_space import DISK_MIB, Disks
 
@@ -32,10 +43,8 @@ PATH = "/v1/keyspaces/default"
 RESHARD = "keyspace reshard default"
 KEYS = 2000
 ROUND_TRIP_MS = 20
-# The command's attempts with passes.
-ATTEMPTS_MAX = 3
-# The lease and the running job must outlast the passes on a loaded machine.
-TTL_MS = 15_000
+# The lease must outlast the steps around the pause on a loaded machine, and a test can hold a pause for only 10 s.
+TTL_MS = 7_000
 # The nodes' clocks of a shard advance in steps, and a retry's time is rounded.
 CLOCK_SLACK_MS = 100
 APPEND_SPARE_MIB = 30
@@ -47,7 +56,7 @@ RESHARDED = "event keyspace shards hash keys streams idempotency_keys pause_seco
 
 def reshard_to(cluster: Cluster, shards: int) -> Any:
     report = last_object(cluster.cli(*RESHARD.split(), f"--shards={shards}", "--json", at=EAST))
-    # A pause for the whole copy would be among the changes.
+    # A lost attempt, or a wait of the writes, would be among the changes.
     equal((report["shards"], report["changes"]), (shards, []))
     return report
 
@@ -77,33 +86,35 @@ def growth(options: argparse.Namespace, folder: str, dice: Random) -> str:
     return f"pauses of {' and '.join(pauses)} under {books.summary()}"
 
 
-def check_long_pause(site: BackupSite, name: str, shards: int, is_cancelled: bool) -> None:
+def check_long_pause(site: BackupSite, standby: int, name: str, shards: int, is_cancelled: bool) -> None:
     """The pause lasts until a lease of another keyspace, with the same time to live, has expired."""
     own, other = (Site(site.cluster, site.node, keyspace) for keyspace in ("default", "other"))
     queue = Queue(own, name, partitions=3)
     queue.add(*"abc")
-    finished, forgotten, retried = queue.take(lease_ms=TTL_MS)
-    lease = own.must("POST", "leases", {"ttl_ms": TTL_MS})["id"]
-    site.client().keyspace().put(name, "x", lease=lease)
 
     def times_ms() -> list[int]:
         (waiting,) = queue.listed("retrying")
         return [own.must("GET", f"leases/{lease}")["remaining_ms"], waiting["due_in_ms"]]
 
-    with held(site, "prepare", f"--shards {shards}") as reshard:
+    with held(site, f"--shards {shards}") as reshard, ThreadPoolExecutor(1) as pool:
+        wait_announced(site.cluster)
         began = time.monotonic()
+        finished, forgotten, retried = queue.take(lease_ms=TTL_MS)
+        lease = own.must("POST", "leases", {"ttl_ms": TTL_MS})["id"]
+        site.client().keyspace().put(name, "x", lease=lease)
         equal(queue.report(retried, "fail", delay_ms=TTL_MS), "applied")
         before = times_ms()
-        reshard.advance("switch")
-        served_s = time.monotonic() - began
-        other.must("POST", "locks/timer", {"ttl_ms": TTL_MS})
-        wait_until("the other lease expires", lambda: not other.must("GET", "keys")["items"], WAIT_S, 0.2)
-        assert is_paused(site)
-        began = time.monotonic()
-        if is_cancelled:
-            site.cli.run(f"{RESHARD} --cancel")
-        else:
-            reshard.finish()
+        with in_pause(site.cluster, reshard.transaction, [standby]):
+            served_s = time.monotonic() - began
+            patient = pool.submit(put, site, "patient", WAIT_S)
+            other.must("POST", "locks/timer", {"ttl_ms": TTL_MS})
+            wait_until("the other lease expires", lambda: not other.must("GET", "keys")["items"], WAIT_S, 0.1)
+            assert is_paused(site.cluster) and not patient.done()
+            began = time.monotonic()
+            if is_cancelled:
+                site.cli.run(f"{RESHARD} --cancel")
+        equal(patient.result(), ())
+    assert served_s * 1000 < TTL_MS, f"the machine is too slow: the pause began after {served_s:.1f} s"
     after = times_ms()
     served_ms = (served_s + time.monotonic() - began) * 1000
     assert served_ms < min(before), f"the machine is too slow: the keyspace has served for {served_ms:.0f} ms"
@@ -115,8 +126,8 @@ def check_long_pause(site: BackupSite, name: str, shards: int, is_cancelled: boo
     taken_ms: dict[tuple[str, int], float] = {}
 
     def has_both_jobs() -> bool:
-        for job in queue.take(wait_ms=500):
-            taken_ms[text(job), job["attempt"]] = (served_s + time.monotonic() - began) * 1000
+        for taken in queue.take(wait_ms=500):
+            taken_ms[text(taken), taken["attempt"]] = (served_s + time.monotonic() - began) * 1000
         return len(taken_ms) >= 2
 
     wait_until("the next attempts", has_both_jobs, WAIT_S)
@@ -126,10 +137,11 @@ def check_long_pause(site: BackupSite, name: str, shards: int, is_cancelled: boo
 
 
 def long_pause(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3) as site:
+    with BackupSite(options.binary, folder, "cluster", 3, spares=1) as site:
         site.cluster.create_keyspace("other")
-        check_long_pause(site, "switched", 3, is_cancelled=False)
-        check_long_pause(site, "cancelled", 5, is_cancelled=True)
+        standby = add_standby_node(site.cluster)
+        check_long_pause(site, standby, "switched", 3, is_cancelled=False)
+        check_long_pause(site, standby, "cancelled", 5, is_cancelled=True)
     return "a lease, a running job and a retry lose no time in a long pause, whether it ends by a switch or not"
 
 
@@ -139,34 +151,24 @@ def successor(cluster: Cluster, node: int) -> str:
 
 
 def kills(options: argparse.Namespace, folder: str, dice: Random) -> str:
-    """Each kill comes while the passes repeat. The leader of the only old shard is its sender."""
+    """Each kill comes between the copy and the pause. The leader of the only old shard is its sender."""
     with BackupSite(options.binary, folder, "cluster", 3) as site:
         cluster, sender = site.cluster, site.cluster.wait_leader()
         survivor = dice.choice(sorted(set(cluster.founders) - {sender}))
         books = Books(cluster, [survivor, *(set(cluster.founders) - {survivor})], dice)
         with books.running():
-            with held(site, "prepare", "--shards 2"):
-                abandoned = successor(cluster, survivor)
-            books.wait_progress()
-            equal(successor(cluster, survivor), abandoned)
-            equal(site.cli.json("status")["health"]["state"], "ok")
-
-            with held(site, "prepare", "--shards 6") as reshard:
-                first = successor(cluster, survivor)
+            with held(site, "--shards 6") as reshard:
                 equal(cluster.wait_leader(), sender)
                 cluster.kill(sender)
-                books.wait_progress()
-                wait_until("the copy begins again", lambda: is_in_new_passes(cluster, survivor, first), WAIT_S)
-                cluster.start(sender).wait_ready()
                 errors = reshard.finish()[1]
-                assert "attempt 1 of 3" in errors and f"at node {sender}" in errors, errors
-                assert "the copy begins again" in errors and "whole copy" not in errors, errors
+                assert "attempt 1 has failed" in errors and "the copy begins again" in errors, errors
+            cluster.start(sender).wait_ready()
             equal(shards_of(site), 6)
             site.cli.run(f"{RESHARD} --shards 1")
             books.wait_progress()
 
             sender = cluster.wait_leader()
-            with held(site, "prepare", "--shards 6") as reshard:
+            with held(site, "--shards 6") as reshard:
                 hidden = successor(cluster, survivor)
 
                 def receivers() -> set[int]:
@@ -175,84 +177,40 @@ def kills(options: argparse.Namespace, folder: str, dice: Random) -> str:
 
                 receiver = min(wait_until("a third node leads a new shard", receivers, WAIT_S))
                 cluster.kill(receiver)
-                books.wait_progress()
                 errors = reshard.finish()[1]
                 assert "begins again" not in errors, errors
             cluster.start(receiver).wait_ready()
             equal(shards_of(site), 6)
         books.check(cluster.founders)
-    return f"no call fails when the command, a sender or a receiver is killed: {books.summary()}"
-
-
-def is_in_new_passes(cluster: Cluster, node: int, earlier: str) -> bool:
-    """Returns whether another reshard than `earlier` has ended its second pass."""
-    running = (cluster.ask_json(node, f"{PATH}/reshard") or {}).get("running")
-    is_new = running is not None and f"default~{running['number']}" != earlier
-    return is_new and bool(PROGRESS.search(str(cluster.status(node))))
-
-
-def lose_all_senders(site: BackupSite, code: int) -> str:
-    """Restarts all nodes in each attempt with passes, and returns the command's standard error."""
-    cluster, hidden = site.cluster, ""
-    with held(site, "prepare", "--shards 3") as reshard:
-
-        def has_ended() -> bool:
-            return reshard.command.poll() is not None
-
-        for _ in range(ATTEMPTS_MAX):
-            wait_until("passes", lambda: has_ended() or is_in_new_passes(cluster, site.node, hidden), 2 * WAIT_S)
-            if has_ended():
-                break
-            hidden = successor(cluster, site.node)
-            for node in cluster.founders:
-                cluster.crash(node)
-            cluster.wait_ready()
-        return reshard.finish(code)[1]
-
-
-def whole_copy(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3) as site:
-        put_keys(site, KEYS)
-        keys, cli = site.keys(), site.cli
-        site.cli = cli.using(TMPDIR=f"{folder}/absent")
-        errors = lose_all_senders(site, 1)
-        assert "TMPDIR" in errors and "serves its old shards" in errors, errors
-        equal((shards_of(site), site.keys()), (1, keys))
-        site.cli = cli
-        errors = lose_all_senders(site, 0)
-        assert "pauses for the whole copy" in errors, errors
-        equal((shards_of(site), site.keys()), (3, keys))
-    return "a command that keeps losing its senders pauses for the whole copy, which needs a temporary file"
+    return f"no call fails when a sender or a receiver is killed: {books.summary()}"
 
 
 def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    with BackupSite(options.binary, folder, "cluster", 3) as site:
-        site.cli = site.cli.using(TMPDIR=f"{folder}/absent")
-        cli, cluster = site.cli, site.cluster
+    with BackupSite(options.binary, folder, "cluster", 3, spares=1) as site:
+        cli, cluster, standby = site.cli, site.cluster, add_standby_node(site.cluster)
         put_keys(site, KEYS)
         keys, plan = site.keys(), cli.json(f"{RESHARD} --shards 3 --dry-run")
         equal(set(PLANNED.split()) - plan.keys(), set())
-        assert plan["live"] and 0 < plan["estimated_seconds"] < WAIT_S, plan
+        assert plan["keys"] == KEYS and 0 < plan["estimated_seconds"] < WAIT_S, plan
         cli.fails(f"{RESHARD} --shards 3 --dry-run", "takes roughly", "while the keyspace serves", code=0)
+        equal(job(cluster), None)
 
-        with held(site, "prepare", "--shards 3") as reshard:
-            assert reshard.command.stderr and any(map(PROGRESS.search, reshard.command.stderr))
-            said = wait_until("the progress", lambda: PROGRESS.search(cli.run("status")[0]), WAIT_S).string
-            assert "into 3 shards" in said and "paused" not in said and "default~" not in said, said
-            status = cli.json("status")
-            equal((status["health"]["state"], is_paused(site)), ("ok", False))
-            # The command may have shown another node's report.
+        transaction = OpenTransaction(cluster)
+        cli.run(f"{RESHARD} --shards 3 --detach")
+        with stopped(cluster, [standby]):
+            copied = wait_job(cluster, "preparing")["progress"]
+            assert copied["pass"] > 1 and copied["expected_pause_ms"] > 0, copied
             wait_until("node 0 has the progress", lambda: PROGRESS.search(str(cluster.status(0))), WAIT_S)
-            for document in cli.json("status"), cluster.status(0), cluster.admin("GET", "/v1/cluster"):
-                (shown,) = document["reshards"]
-                equal((shown["keyspace"], shown["shards"], shown["paused"]), ("default", 3, False))
-                report = shown["progress"]
-                assert report["pass"] > 1 and report["rows_left"] <= report["rows"], shown
-                assert report["expected_pause_ms"] > 0, shown
-            reshard.advance("switch")
-            wait_until("the pause", lambda: cli.json("status")["reshards"][0]["paused"], WAIT_S)
-            assert any("pausing keyspace default after pass" in line for line in reshard.command.stderr)
-            output = reshard.finish()[0]
+            documents = cluster.status(0), cluster.admin("GET", "/v1/cluster")
+            assert not is_paused(cluster)
+        for document in documents:
+            (shown,) = document["reshards"]
+            equal((shown["keyspace"], shown["shards"], shown["paused"]), ("default", 3, False))
+            said = shown["message"]
+            assert PROGRESS.search(said) and "into 3 shards" in said and "default~" not in said, said
+        with in_pause(cluster, transaction, [standby]):
+            equal(cli.json(f"{RESHARD} --status")["job"]["phase"], "paused")
+        output = cli.run(f"{RESHARD} --wait")[0]
         assert re.fullmatch(rf"keyspace default has 3 shards with {KEYS} keys .* pause of [\d.]+ s\n", output), output
         wait_until("the status has no reshard", lambda: not cli.json("status").get("reshards"), WAIT_S)
 
@@ -262,7 +220,18 @@ def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         equal([result[field] for field in ("event", "shards", "keys", "changes")], ["resharded", 2, KEYS, []])
         assert 0 < result["pause_seconds"] < result["seconds"], result
         equal(site.keys(), keys)
-    return "the command and the status show the passes, the JSON keeps its fields, and no temporary file is needed"
+    return "the job and the status show the passes and the pause, and the JSON keeps its fields"
+
+
+def pause_limit(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    with BackupSite(options.binary, folder, "cluster", 3, spares=1) as site:
+        standby = add_standby_node(site.cluster)
+        site.cli.run("put kept x")
+        with held(site, "--shards 3 --pause-max 3s") as reshard, in_pause(site.cluster, reshard.transaction, [standby]):
+            said = reshard.ended(1)[1]
+        assert "has lasted longer than --pause-max" in said and "serves its old shards" in said, said
+        equal((job(site.cluster)["phase"], site.keys(), shards_of(site)), ("failed", {"kept": b"x"}, 1))
+    return "the nodes end a pause at --pause-max, and the keyspace is as before"
 
 
 def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
@@ -277,7 +246,7 @@ def pause_max(options: argparse.Namespace, folder: str, dice: Random) -> str:
             site.cli.run(f"{RESHARD} --shards 3 --pause-max {WAIT_S}s")
             equal(shards_of(site), 3)
         books.check(cluster.founders)
-    return "a limit that is too small cancels the reshard, and no call fails"
+    return "a limit that is too small ends the reshard, and no call fails"
 
 
 def backups(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -331,41 +300,7 @@ def short_space(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     return "a reshard that would leave no space for appends needs --force if the keyspace has streams"
 
 
-def mixed_releases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    """Both command lines reshard before, during and after a rolling upgrade."""
-    if not options.old:
-        raise harness.NotRun("--old names no binary")
-    with BackupSite(options.old, folder, "cluster", 3) as site:
-        cluster, old = site.cluster, site.cli
-        cluster.wait_version(FLOOR_VERSION)
-        new = Cli(options.binary, old.folder, old.environment)
-        put_keys(site, KEYS)
-        keys = site.keys()
-
-        def reshard_by_both() -> None:
-            assert new.json(f"{RESHARD} --shards 3 --dry-run")["live"]
-            for cli, shards in (new, 3), (old, 2):
-                report = cli.json(f"{RESHARD} --shards {shards}")
-                equal((set(RESHARDED.split()) - report.keys(), shards_of(site), site.keys()), (set(), shards, keys))
-
-        reshard_by_both()
-        cluster.binary = options.binary
-        for node in cluster.founders:
-            cluster.kill(node)
-            cluster.start(node).wait_ready()
-            cluster.wait_placed()
-            if node == cluster.founders[0]:
-                reshard_by_both()
-        new.run("upgrade finalize")
-        reshard_by_both()
-    return "the command lines of both releases reshard nodes of either release, and a mixed cluster"
-
-
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--old", type=os.path.abspath, help="the binary of the last release")
-
-
 if __name__ == "__main__":
-    SMALL_ONLY = growth, kills, whole_copy, short_space, mixed_releases
-    PARTS = {part.__name__: part for part in (*SMALL_ONLY, long_pause, progress, pause_max, backups)}
-    harness.main_of_parts("live_reshards", __doc__, PARTS, add_arguments, [part.__name__ for part in SMALL_ONLY])
+    SMALL_ONLY = growth, kills, long_pause, progress, pause_limit, short_space
+    PARTS = {part.__name__: part for part in (*SMALL_ONLY, pause_max, backups)}
+    harness.main_of_parts("live_reshards", __doc__, PARTS, small_only=[part.__name__ for part in SMALL_ONLY])

@@ -9,9 +9,9 @@ from random import Random
 
 from backup_cluster import BackupSite
 from harness.api_clients import key_path
+from harness.held_reshards import pause_for_restore
 from parts import WAIT_S, equal
 from redis_keys import send
-from resharding import kill_in_pause, paused
 
 WAITING_MIB_MAX = 64
 
@@ -35,13 +35,8 @@ def waiting(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         ThreadPoolExecutor(WAITING_MIB_MAX) as pool,
     ):
         cluster = site.cluster
-        with paused(site, 3) as reshard:
-            patient = pool.submit(put, site, "patient", WAIT_S)
-            expect_late_refusal(site)
-            reshard.finish()
-            equal(patient.result(), ())
-
-        kill_in_pause(site, 2)
+        pause_for_restore(cluster)
+        patient = pool.submit(put, site, "patient", WAIT_S)
         counted = [pool.submit(send, site, "INCR count") for _ in range(3)]
         with contextlib.ExitStack() as connections:
             for address, request in (
@@ -52,9 +47,9 @@ def waiting(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             expect_late_refusal(site)
         site.cli.run("keyspace reshard default --cancel")
         equal(sorted(reply.result()[0] for reply in counted), [1, 2, 3])
-        equal(site.keys(), {"count": b"3", "patient": b"x"})
+        equal((patient.result(), site.keys()), ((), {"count": b"3", "patient": b"x"}))
 
-        kill_in_pause(site, 2)
+        pause_for_restore(cluster)
         large = [pool.submit(put, site, "large", WAIT_S, bytes(1 << 20)) for _ in range(WAITING_MIB_MAX)]
         equal(next(as_completed(large, WAIT_S)).result(), ("UNAVAILABLE", "not_applied"))
         site.cli.run("keyspace reshard default --cancel")

@@ -19,7 +19,7 @@ from consumers import shop_of
 from harness.cluster import wait_until
 from parts import WAIT_S, equal
 from pipeline import Worker
-from resharding import held, kill_in_pause, shards_of
+from resharding import held, shards_of
 
 sys.path += [str(ROOT), str(ROOT / "examples/payments")]
 # Each example has a module `load`.
@@ -112,12 +112,14 @@ def examples(options: argparse.Namespace, folder: str, dice: Random) -> str:
         with repeating(*(tolerant(job) for example in running for job in example.jobs)):
             try:
                 wait_progress(running)
-                kill_in_pause(site, 12)
-                cluster.crash(cluster.wait_leader())
+                with held(site, "--shards 12") as reshard:
+                    reshard.command.kill()
+                    cluster.crash(cluster.wait_leader())
+                    reshard.transaction.end()
                 cli.run("keyspace reshard default --shards 12")
                 cluster.wait_ready()
                 wait_progress(running)
-                with held(site, "freeze", "--shards 4") as reshard:
+                with held(site, "--shards 4") as reshard:
                     cluster.kill(victim := dice.randrange(cluster.nodes))
                     reshard.finish()
                 cluster.start(victim).wait_ready()

@@ -12,10 +12,9 @@ from typing import Any
 
 import harness
 from backup_cluster import RECIPIENT, BackupSite, relay_to
-from harness.api_clients import key_path
 from harness.cluster import wait_until
+from harness.held_reshards import OpenTransaction, job, wait_job
 from harness.ports import REDIS
-from harness.request_gate import RequestGate
 from parts import WAIT_S, equal
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 
@@ -37,55 +36,37 @@ def shards_of(site: BackupSite) -> int:
     return int(contract(site, "default")["shards"])
 
 
-def is_paused(site: BackupSite) -> bool:
-    response = site.cluster.http(site.cluster.root, "GET", key_path("any"), None, {"Quorate-Timeout-Ms": "200"})
-    return b"is paused" in response.body
-
-
 @dataclass
 class HeldReshard:
-    """A command whose request for a phase waits at a gate. Its passes and its renewals continue."""
+    """A command that watches its reshard, which waits for an open transaction."""
 
     command: subprocess.Popen[str]
-    gate: RequestGate
-
-    def advance(self, phase: str) -> None:
-        self.gate.hold(f"/reshard/{phase}")
-        self.gate.wait_held()
+    transaction: OpenTransaction
+    job: Any
 
     def finish(self, code: int = 0) -> tuple[str, str]:
-        """Lets the command run to its end, and returns standard output and standard error."""
-        self.gate.open()
+        """Lets the reshard run to its end, and returns the command's standard output and standard error."""
+        self.transaction.end()
+        return self.ended(code)
+
+    def ended(self, code: int) -> tuple[str, str]:
         output, errors = self.command.communicate(timeout=4 * WAIT_S)
         assert self.command.returncode == code, f"exit {self.command.returncode}, not {code}\n{output}\n{errors}"
         return output, errors
 
 
 @contextlib.contextmanager
-def held(site: BackupSite, phase: str, flags: str) -> Iterator[HeldReshard]:
-    """Runs a reshard of `default` until it requests `prepare`, `freeze` or `switch`. The end of the block kills it."""
-    gate = RequestGate(map(site.cluster.http_address, range(site.cluster.nodes)), f"/reshard/{phase}")
-    line = f"keyspace reshard default {flags} --timeout-ms {4 * WAIT_S}s"
-    with site.cli.using(QUORATE_ENDPOINTS=",".join(gate.endpoints)).started(line) as command:
+def held(site: BackupSite, flags: str) -> Iterator[HeldReshard]:
+    """Runs a reshard of `default` until its copy is complete. The end of the block kills only the command."""
+    earlier, transaction = job(site.cluster), OpenTransaction(site.cluster)
+    with site.cli.started(f"keyspace reshard default {flags}") as command:
         try:
-            gate.wait_held()
-        except AssertionError as error:
+            preparing = wait_job(site.cluster, "preparing", after=earlier)
+        except Exception as error:
             command.kill()
-            raise AssertionError(f"{error}: {command.communicate()}") from None
-        yield HeldReshard(command, gate)
-
-
-@contextlib.contextmanager
-def paused(site: BackupSite, shards: int) -> Iterator[HeldReshard]:
-    with held(site, "switch", f"--shards {shards}") as reshard:
-        wait_until("the keyspace is paused", lambda: is_paused(site), WAIT_S)
-        yield reshard
-
-
-def kill_in_pause(site: BackupSite, shards: int) -> None:
-    with paused(site, shards):
-        pass
-    assert shards_of(site) != shards, "the reshard was not interrupted"
+            error.add_note(f"the command has said {command.communicate()}")
+            raise
+        yield HeldReshard(command, transaction, preparing)
 
 
 def redis_values(options: argparse.Namespace, folder: str, dice: Random) -> str:

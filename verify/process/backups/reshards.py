@@ -8,7 +8,6 @@ import argparse
 import contextlib
 import http.client
 import itertools
-import signal
 import socket
 import time
 import tomllib
@@ -27,13 +26,14 @@ from consumers import begin_kafka, continue_kafka, kafka_of
 from harness.api_clients import key_path
 from harness.cluster import APIS, wait_until
 from harness.configuration import as_toml
+from harness.held_reshards import is_paused, pause_for_restore
 from harness.ports import REDIS_CLUSTER
 from interrupted_transactions import resharded_transactions, restored_transactions, unanswered_batch
 from parts import WAIT_S, equal
 from paused_requests import waiting
 from redis_keys import HOUR_MS, READS, fill, has_remaining_time, send
 from reshard_examples import examples
-from resharding import NAMES, held, is_paused, kill_in_pause, paused, revisions, shards_of
+from resharding import NAMES, revisions, shards_of
 from running_clients import lagging_consumer, missing_topic, recreated_keyspace
 
 PATH = "/v1/keyspaces/default"
@@ -175,10 +175,9 @@ def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster", 3) as site:
         cli, before = site.cli, shards_of(site)
         cli.run("put kept x")
-        kill_in_pause(site, 3)
+        number = pause_for_restore(site.cluster)
         restart(site)
-        wait_until("the pause continues", lambda: is_paused(site))
-        number = site.cluster.admin("GET", f"{PATH}/reshard")["running"]["number"]
+        wait_until("the pause continues", lambda: is_paused(site.cluster))
 
         def said(line: str, code: int = 0) -> str:
             site.cluster.admin("PUT", f"{PATH}/reshard?reshard={number}")
@@ -188,20 +187,10 @@ def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert "is paused for a reshard" in status and "is served" not in status, status
         assert "A reshard has paused" in said("plan --json")
         assert "~" not in said("keyspace list")
-        assert "is unfinished" in said(f"{RESHARD} --shards {before}", 1)
+        assert "is running" in said(f"{RESHARD} --shards {before + 2}", 1)
         equal([cli.json(f"{RESHARD} --cancel")["cancelled"] for _ in range(2)], [True, False])
-        equal(site.keys(), {"kept": b"x"})
-        with paused(site, 3) as reshard:
-            reshard.command.send_signal(signal.SIGINT)
-            assert reshard.command.wait(WAIT_S) != 0
         equal((site.keys(), shards_of(site)), ({"kept": b"x"}, before))
-        with held(site, "switch", "--shards 3 --pause-max 5s") as reshard:
-            assert is_paused(site)
-            equal(reshard.command.wait(WAIT_S), 1)
-            said_last = reshard.finish(1)[1]
-            assert "has lasted longer than --pause-max" in said_last and "serves its old shards" in said_last, said_last
-        equal((site.keys(), shards_of(site)), ({"kept": b"x"}, before))
-    return "a pause survives a restart, and ends by --cancel, by Ctrl-C and by --pause-max"
+    return "a pause survives a restart, shows in the status and the plan, and ends by --cancel"
 
 
 def refusals(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -255,7 +244,7 @@ def obstacles(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 def abandoned(options: argparse.Namespace, folder: str, _dice: Random) -> str:
-    """A slow restore begins before the killed reshard, so only its renewals keep it running."""
+    """A slow restore begins before the killed one, so only its renewals keep it running."""
     with BackupSite(options.binary, folder, "cluster", 3) as site:
         cli, cluster, link = site.cli, site.cluster, relay_to(site.cluster.http_address(site.node))
         cluster.create_keyspace("copy")
@@ -265,16 +254,16 @@ def abandoned(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         with cli.using(QUORATE_ENDPOINTS=f"http://127.0.0.1:{link.port}").started(line) as restore:
             assert restore.stderr and any("is paused" in note for note in restore.stderr)
             link.delay_s = 2
-            kill_in_pause(site, 3)
-            for rival in line, "keyspace reshard copy --shards 2":
-                cli.fails(rival, "is running", code=4)
-            wait_until("the pause ends", lambda: not is_paused(site), ABANDONED_AFTER_S + WAIT_S, 0.5)
+            pause_for_restore(cluster)
+            cli.fails(line, "is running", code=4)
+            cli.fails("keyspace reshard copy --shards 2", "is running")
+            wait_until("the pause ends", lambda: not is_paused(cluster), ABANDONED_AFTER_S + WAIT_S, 0.5)
             equal((site.keys(), restore.poll()), ({"kept": b"x"}, None))
             link.delay_s = 0
             assert restore.wait(WAIT_S) == 0, restore.stderr.read()
         cli.run(f"{RESHARD} --shards 3")
         equal([site.keys(), site.keys("copy")], [{"kept": b"x"}] * 2)
-    return "the nodes end a killed command's pause, and neither they nor other commands end a slow restore"
+    return "the nodes end a killed restore's pause, and neither they nor other commands end a slow restore"
 
 
 def stopped_shard(options: argparse.Namespace, folder: str, _dice: Random) -> str:
