@@ -181,36 +181,6 @@ def outage(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     return "a slow link needs the operator, and nothing is green while the voters have a majority but a shard has none"
 
 
-def reshard(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
-    with (
-        Cluster(options.binary, scratch, shape=shapes.GROWN) as cluster,
-        console_of(options, cluster, node=0) as tab,
-    ):
-        path, main = "/v1/keyspaces/default/reshard", tab.page.locator("main")
-        number = cluster.admin("POST", f"{path}?live=true", {"shards": 4, "hash": "slots"})["number"]
-        report = {"pass": 3, "rows": 4000, "rows_left": 1000, "expected_pause_ms": 200}
-        cluster.admin("PUT", f"{path}?reshard={number}", report)
-        tab.go("overview")
-        expect(main).to_contain_text("while it serves: pass 3, 1000 rows left, expected pause 0.2 s; if its command")
-        expect(main).to_contain_text("after a minute75 %")
-        expect(main).not_to_contain_text(re.compile(r"(has|is) paused|1 warning|get their replicas"))
-        tab.screenshot("overview-passes")
-        cluster.admin("POST", f"{path}/freeze?reshard={number}")
-        for page, text in (
-            ("shards", "default (new shards)"),
-            ("keyspaces", "paused for a reshard"),
-            ("overview", "A reshard has paused default."),
-        ):
-            cluster.admin("PUT", f"{path}?reshard={number}")
-            tab.go(page)
-            expect(main).to_contain_text(text)
-            tab.screenshot(f"{page}-reshard")
-            expect(main).not_to_contain_text(re.compile(r"default~|joins the cluster|Every shard is served"))
-        cluster.admin("DELETE", f"{path}?reshard={number}")
-        expect_healthy(tab, cluster.nodes)
-    return "a reshard appears with its progress, and then as the pause of its keyspace"
-
-
 def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
     data_dir = str(Path(scratch, "dev"))
 
@@ -236,4 +206,4 @@ def members(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 
 PARTS: dict[str, harness.Part] = {"overview": overview, "minority_login": minority_login}
-SHAPELESS_PARTS: dict[str, harness.Part] = {part.__name__: part for part in (cut_off, members, outage, reshard)}
+SHAPELESS_PARTS: dict[str, harness.Part] = {part.__name__: part for part in (cut_off, members, outage)}

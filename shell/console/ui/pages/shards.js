@@ -1,4 +1,4 @@
-// The shards of balanced keyspaces on their nodes, and the placer's moves.
+// A keyspace's reshard, the shards of balanced keyspaces on their nodes, and the placer's moves.
 import { act, cli } from '../lib/action.js';
 import { get, request } from '../lib/api.js';
 import { disruptionNotices, getCluster } from '../lib/cluster.js';
@@ -7,6 +7,7 @@ import { withCode } from '../lib/explain.js';
 import { plural, sentence } from '../lib/format.js';
 import { badge, button, card, empty, header, live, manualLink, notice, pager, table } from '../lib/ui.js';
 import { legend, shardMap, titleOf } from './shards/map.js';
+import { reshardCard } from './shards/reshard.js';
 
 const REFRESH_MS = 1000;
 /** Keyspaces on one page. */
@@ -20,11 +21,11 @@ function stateOf({ is_held, is_settled }, { state }) {
 }
 
 /** @param {import('../lib/router.js').Page} page */
-export default function show(page) {
+export default async function show(page) {
   const body = h('div.stack');
   const [maps, moves] = [pager(() => refresh()), pager(() => refresh())];
   const about = ['The placer spreads the shards of ', manualLink('docs/operating/scaling.md', 'balanced keyspaces')];
-  page.root.append(header('Shards', [about, ' over the nodes and zones.']), body);
+  page.root.append(header('Shards', [about, ' over the nodes and zones.']), h('div.stack', body));
 
   const toggle = (/** @type {boolean} */ isHeld) => {
     const action = isHeld ? 'Release' : 'Hold';
@@ -45,12 +46,14 @@ export default function show(page) {
 
   /** @type {() => unknown} */
   const refresh = live(page.signal, body, REFRESH_MS, async () => {
+    const keyspace = page.params.get('keyspace');
     /** @type {import('./shards/map.js').Placer} */
-    const placer = await get('/v1/placer', { keyspace: page.params.get('keyspace') });
+    const placer = await get('/v1/placer', { keyspace });
     const names = maps.slice([...new Set(placer.shards.map((shard) => shard.keyspace))], MAPS);
     if (!names.rows.length) {
       const create = cli('keyspace create', { shards: 12, placement: 'balanced' }, 'orders');
-      return card(null, empty('No keyspace is balanced', 'Further nodes add capacity only to such keyspaces.', create));
+      const title = keyspace ? `Keyspace ${keyspace} is not balanced` : 'No keyspace is balanced';
+      return card(null, empty(title, 'Further nodes add capacity only to such keyspaces.', create));
     }
     const cluster = await getCluster();
     const moving = moves.slice(placer.moves, 10);
@@ -72,4 +75,5 @@ export default function show(page) {
       card('Moves', [list, moving.bar]),
     ];
   });
+  body.before(await reshardCard(page, REFRESH_MS));
 }
