@@ -113,7 +113,7 @@ impl Plan {
                 let row = rows.get(group, &key)?;
                 let old = rows.meta(group, &key)?;
                 let before = self.parts.remove(&page).or(row.map(|row| row.value));
-                let new = spliced(before.unwrap_or_default(), &splices);
+                let new = spliced(&before.unwrap_or_default(), &splices);
                 return Ok(new.is_some() && self.pages.insert(page, PageChange { old, new }).is_none());
             }
             Change::Journal(append) => {
@@ -233,24 +233,17 @@ impl Plan {
 }
 
 /// A page after these splices. `None` if they are out of order or beyond the page, or if the result is too long.
-fn spliced(mut page: Vec<u8>, splices: &[Splice]) -> Option<Vec<u8>> {
-    // The last splice comes first, so that the offsets of the others stay valid.
-    let mut untouched_bytes = page.len();
-    for Splice { at, removed, inserted } in splices.iter().rev() {
-        let (start, old_bytes) = (*at as usize, page.len());
-        let end = start.checked_add(*removed as usize).filter(|end| *end <= untouched_bytes)?;
-        let new_end = start + inserted.len();
-        let new_bytes = new_end + (old_bytes - end);
-        page.reserve_exact(new_bytes.saturating_sub(old_bytes));
-        page.resize(new_bytes.max(old_bytes), 0);
-        if new_end != end {
-            page.copy_within(end..old_bytes, new_end);
-        }
-        page[start..new_end].copy_from_slice(inserted);
-        page.truncate(new_bytes);
-        untouched_bytes = start;
+fn spliced(old: &[u8], splices: &[Splice]) -> Option<Vec<u8>> {
+    let inserted: usize = splices.iter().map(|splice| splice.inserted.len()).sum();
+    let removed: usize = splices.iter().map(|splice| splice.removed as usize).sum();
+    let length = (old.len() + inserted).checked_sub(removed).filter(|length| *length <= PAGE_BYTES_MAX)?;
+    let mut new = Vec::with_capacity(length);
+    let mut from = 0;
+    for Splice { at, removed, inserted } in splices {
+        new.extend_from_slice(old.get(from..*at as usize)?);
+        new.extend_from_slice(inserted);
+        from = *at as usize + *removed as usize;
     }
-    // The memtable counts only the length of a value.
-    page.shrink_to_fit();
-    (page.len() <= PAGE_BYTES_MAX).then_some(page)
+    new.extend_from_slice(old.get(from..)?);
+    Some(new)
 }

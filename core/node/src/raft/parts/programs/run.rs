@@ -57,10 +57,8 @@ pub(crate) struct ProgramBatch {
     is_marked: bool,
     /// The positions in other shards that the entries name.
     seen: SessionToken,
-    /// Whether the last entry is too large for the pending rows.
+    /// Whether the last entry is too large for the pending rows. No program follows it in this batch.
     is_large: bool,
-    /// Whether the pending rows lack the last entry. No program follows it in this batch.
-    is_closed: bool,
 }
 
 /// The requests of a batch that has entered the log, or needed no entry.
@@ -124,7 +122,7 @@ impl Programs {
     ) -> Option<u64> {
         if self.queue.is_empty()
             || batch.bytes >= PROPOSE_BYTES_MAX
-            || batch.is_closed
+            || batch.is_large
             || !has_memory(context, replica)
         {
             return None;
@@ -250,8 +248,7 @@ impl Programs {
             Ok(command) => command,
             Err(problem) => return Ok(Err(problem)),
         };
-        // The store often applies an entry before another program needs it. If not, `reach_log_end` adds it.
-        (batch.is_large, batch.is_closed) = (is_large, is_large || self.queue.is_empty());
+        batch.is_large = is_large;
         self.transient.note(&transient_keys, index);
         let position = LogPosition { index, term: replica.raft.term() };
         batch.add(context, replica, &mut self.pending, (id, request), position, &command)?;
@@ -338,7 +335,7 @@ impl ProgramBatch {
         self.bytes
     }
 
-    /// Adds a request's entry, and applies it to the pending rows unless it closes the batch.
+    /// Adds a request's entry, and applies it to the pending rows unless it is large.
     fn add(
         &mut self,
         context: &EngineContext<'_>,
@@ -364,7 +361,7 @@ impl ProgramBatch {
         };
         // The log cache counts only the length of an entry, and a copy has no spare capacity.
         let entry = Bytes::copy_from_slice(&encode_entry(&terms, command));
-        if !self.is_closed {
+        if !self.is_large {
             let effect = pending.apply(context.store, group_id, position, &entry);
             let effect = effect.map_err(|error| fatal(group_id, position.index, error))?;
             assert!(effect != PendingEffect::NeedsHistory, "a program's entry reads no history");
