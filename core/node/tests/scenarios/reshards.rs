@@ -180,6 +180,23 @@ fn a_reshard_ends_although_the_leader_of_the_meta_group_is_killed_in_any_stage()
 }
 
 #[test]
+fn a_recovery_fails_a_running_reshard_and_its_keyspace_serves() {
+    use ReshardStage::{CatchingUp, Closing, Failed, LastPass};
+    for stage in [CatchingUp, LastPass, Closing] {
+        let mut cluster = Cluster::new(3, Limits::default());
+        let at = cluster.elect();
+        cluster.call(at, put("k", "1")).unwrap();
+        let mut reshard = Reshard::start(&mut cluster, at, 2);
+        reshard.run_to(&mut cluster, stage);
+        recover(&mut cluster, &[at]);
+        assert_eq!(reshard.job(&cluster).stage, Failed, "{stage:?}");
+        assert!(cluster.machines[&at].node.reshards().is_empty(), "no successor slows or pauses it");
+        assert!(has_key(&mut cluster, at, "k"));
+        cluster.call(at, put("k", "2")).unwrap();
+    }
+}
+
+#[test]
 fn passes_that_do_not_get_shorter_slow_the_writes_more_and_more() {
     let mut cluster = Cluster::new(3, Limits::default());
     let at = cluster.elect();

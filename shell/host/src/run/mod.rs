@@ -18,6 +18,7 @@ mod log_thread;
 mod members;
 mod node_thread;
 mod observer;
+mod reshard_driver;
 mod rounds;
 mod shared;
 mod sharing;

@@ -30,6 +30,7 @@ use super::{
     leadership::Leadership,
     log_thread::LogJob,
     observer::Observer,
+    reshard_driver,
     sharing::Sharers,
     store_thread::{StoreJob, StoreQueue},
     ticks::Ticks,
@@ -107,6 +108,8 @@ pub(crate) struct Parts {
     pub(crate) metrics: Arc<Metrics>,
     /// Publishes the keyspaces without a leader.
     pub(crate) leaderless: watch::Sender<Leaderless>,
+    /// Publishes whether a reshard that slows writes has a [driver](reshard_driver).
+    pub(crate) is_slowing: watch::Sender<bool>,
     /// Publishes the degraded replicas.
     pub(crate) degradation: Degradation,
     /// Publishes terms and leaders.
@@ -195,6 +198,7 @@ impl Rounds {
         }
         self.tell_facts()?;
         self.tell_leaderless(now);
+        self.tell_slowing(now);
         self.parts.recorder.sample(now, &self.parts.node, &self.parts.metrics);
         self.verifying.answer(now, &self.parts.node);
         self.carry_out();
@@ -384,6 +388,14 @@ impl Rounds {
         }
         if leaderless != **self.parts.leaderless.borrow() {
             self.parts.leaderless.send_replace(Arc::new(leaderless));
+        }
+    }
+
+    fn tell_slowing(&self, now: Now) {
+        let Parts { node, id, contracts, is_slowing, .. } = &self.parts;
+        let slows = !contracts.borrow().slowing.is_empty() && reshard_driver::exists(node, *id, now);
+        if slows != *is_slowing.borrow() {
+            is_slowing.send_replace(slows);
         }
     }
 

@@ -138,6 +138,7 @@ impl Host {
         let contracts =
             watch::Sender::new(rounds::contracts_of(&node, &rounds::Catalog::default()).unwrap_or_default());
         let leaderless = watch::Sender::default();
+        let is_slowing = watch::Sender::new(false);
         let topology = watch::Sender::new(node.topology().clone());
         let (blocks, block_thread) = peers.clone().map(block_thread::start).unzip();
         let (timeline, timeline_thread) = Timeline::open(files.clone(), clock.now().wall_ms);
@@ -146,6 +147,7 @@ impl Host {
             facts: facts.subscribe(),
             contracts: contracts.subscribe(),
             leaderless: leaderless.subscribe(),
+            is_slowing: is_slowing.subscribe(),
             degradation: Default::default(),
             leadership: Default::default(),
             liveness: liveness.clone(),
@@ -182,6 +184,7 @@ impl Host {
             contracts,
             metrics,
             leaderless,
+            is_slowing,
             degradation: view.degradation,
             leadership: view.leadership,
             agreed_clock: view.clock,

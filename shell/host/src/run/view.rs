@@ -21,6 +21,7 @@ pub struct NodeView {
     pub(super) contracts: watch::Receiver<Contracts>,
     pub(super) topology: watch::Receiver<Arc<Topology>>,
     pub(super) leaderless: watch::Receiver<Leaderless>,
+    pub(super) is_slowing: watch::Receiver<bool>,
     pub(super) degradation: Degradation,
     pub(super) leadership: Leadership,
     pub(super) liveness: Liveness,
@@ -77,7 +78,7 @@ impl NodeView {
 
     /// The part of each period in which a reshard lets a keyspace's writes wait, in milliseconds.
     pub fn write_delay_ms(&self, keyspace: &str) -> Option<u64> {
-        self.contracts.borrow().slowing.get(keyspace).copied()
+        self.contracts.borrow().slowing.get(keyspace).copied().filter(|_| *self.is_slowing.borrow())
     }
 
     /// Waits until the contracts may have changed. Returns false once the node has stopped.
