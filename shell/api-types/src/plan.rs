@@ -36,6 +36,9 @@ pub struct Prediction {
     pub nodes: Vec<u64>,
     /// The voters that are silent already. The prediction counts them as lost.
     pub silent: Vec<u64>,
+    /// The links between other nodes that are silent already; absent without one. The prediction counts them as cut.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent_links: Vec<[u64; 2]>,
     /// The predictions, sorted by the name of the keyspace.
     pub keyspaces: Vec<KeyspacePrediction>,
     /// Keyspaces that the planner does not support: they are leaderless, and have replicas on only some nodes or

@@ -40,6 +40,8 @@ pub struct Cluster {
     pub timing: Timing,
     /// Nodes that their leaders do not hear. If there is no leader, the nodes that no responding node hears.
     pub silent: BTreeSet<NodeId>,
+    /// Links between reachable nodes of which one end does not hear the other, the lower number first.
+    pub cut: BTreeSet<(NodeId, NodeId)>,
     /// The replicas of each shard; empty if they are unknown.
     pub shards: Vec<ShardReplicas>,
     /// The voters in the log of each Raft group that has a leader. A placement names its voters before its log does.
@@ -122,6 +124,7 @@ impl Cluster {
             leaders,
             timing,
             silent,
+            cut: conditions::gathered(Conditions::default(), statuses).cut,
             zones,
             logged_voters: conditions::voters(statuses),
             full: conditions::full(statuses),
@@ -286,11 +289,18 @@ impl Cluster {
         risks
     }
 
-    /// Adds the nodes that are silent or full already to the faults.
+    /// The links that are cut already between the voters and data nodes that are not silent.
+    pub fn silent_links(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
+        let serving = &(&self.nodes | &self.data_nodes) - &self.silent;
+        self.cut.iter().copied().filter(move |(one, other)| serving.contains(one) && serving.contains(other))
+    }
+
+    /// Adds the nodes that are silent or full already, and the silent links, to the faults.
     pub fn add_present(&self, faults: &mut Faults) {
         faults.full.extend(&self.full & &self.members());
         let silent: Vec<NodeId> = self.silent.iter().copied().filter(|node| !faults.is_down(*node)).collect();
         faults.lost.extend(silent);
+        faults.cut.extend(self.silent_links());
         faults.slow.retain(|node, _| !self.silent.contains(node));
     }
 

@@ -1,10 +1,11 @@
 //! Tests with statuses of made-up nodes.
 
+use planner::Faults;
 use quorate_api::status::{StandbyStatus, Status};
 use serde_json::{Value, json};
-use types::{NodeId, topology::Conditions};
+use types::{Contract, NodeId, topology::Conditions};
 
-use crate::{conditions, keyspaces, standby, tolerance, warnings};
+use crate::{conditions, keyspaces, plan::Cluster, standby, tolerance, warnings};
 
 pub(crate) fn merged(mut base: Value, fields: Value) -> Value {
     base.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -63,6 +64,22 @@ fn silent_nodes_and_links_reduce_the_tolerance() {
     assert_eq!(of(&[&node(0, 3, &[1, 2])]).0, None);
     let bridged = "With 1 silent link, the cluster has a majority, but can lose it with the next failure.";
     assert_eq!(of(&[&node(0, 3, &[1]), &node(2, 3, &[])]), (Some(0), bridged.to_owned()));
+}
+
+#[test]
+fn a_plan_counts_a_silent_link_between_two_followers() {
+    let without_leader = |suspected: &[u64]| {
+        let leader = status(0, 3, &[], json!({ "groups": [shard(0, 1, "leader", 0, 0)] }));
+        let (one, two) = (status(1, 3, suspected, json!({})), status(2, 3, &[], json!({})));
+        let cluster =
+            Cluster::running(&[&leader, &one, &two], [("shop".to_owned(), Contract::default())].into());
+        let mut faults = Faults { lost: [NodeId(0)].into(), ..Faults::default() };
+        cluster.add_present(&mut faults);
+        let (_, plan) = cluster.plans(&faults).unwrap().planned.remove(0);
+        (Vec::from_iter(faults.cut), plan.budget.majority)
+    };
+    assert_eq!(without_leader(&[]), (vec![], Some(0)));
+    assert_eq!(without_leader(&[2]), (vec![(NodeId(1), NodeId(2))], None));
 }
 
 /// The standby nodes 3 and 4, with these fields replaced.

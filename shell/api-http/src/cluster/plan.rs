@@ -82,6 +82,7 @@ fn prediction(cluster: &Cluster, request: &PlanRequest) -> Result<Prediction, Fa
     Ok(Prediction {
         nodes: numbers(&cluster.nodes),
         silent: numbers(&cluster.silent),
+        silent_links: cluster.silent_links().map(|(one, other)| [one.0, other.0]).collect(),
         keyspaces: plans.planned.into_iter().map(|(name, plan)| of_keyspace(name, plan, has_all)).collect(),
         not_planned: plans.not_planned,
         shard_risks,

@@ -5,7 +5,7 @@ import { h, render, slot } from '../lib/dom.js';
 import { drawing } from '../lib/drawing.js';
 import { button, card, header, live, pager, reveal } from '../lib/ui.js';
 import { answers, changes, warnings } from './overview/answers.js';
-import { cutLinks, keyspaceTable, linkOf, nodeTable, zones } from './overview/nodes.js';
+import { keyspaceTable, linkOf, nodeTable, zones } from './overview/nodes.js';
 import { prediction } from './overview/prediction.js';
 import { timeline } from './overview/timeline.js';
 import { traffic } from './overview/traffic.js';
@@ -31,9 +31,8 @@ export default function show(page) {
     if (!hasSelection()) return null;
     const lose = selected('lose').map(Number);
     const cut = selected('cut').map((link) => link.split('-').map(Number));
-    const present = cutLinks(cluster ?? (await getCluster())).filter(([a, b]) => !isSelected('cut', `${a}-${b}`));
-    const { data } = await request('POST', '/v1/plan', { json: { lose, cut: [...cut, ...present] } });
-    return prediction(data, lose, cut, present);
+    const { data } = await request('POST', '/v1/plan', { json: { lose, cut } });
+    return prediction(data, lose, cut);
   });
   const choose = async (/** @type {import('../lib/router.js').Params} */ params) => {
     page.set(params);

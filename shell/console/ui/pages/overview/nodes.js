@@ -105,13 +105,6 @@ export function linkOf({ nodes, warnings }, a, b, selected) {
   return { state, text, label: label(us ? `round trip ${micros(us)}` : 'connected'), selected };
 }
 
-/** The links that are cut between voters that respond. The planner knows only silent nodes. @param {Cluster} cluster */
-export function cutLinks(cluster) {
-  const ids = cluster.nodes.filter((node) => node.membership === 'voter' && !isSilent(node)).map(({ node }) => node);
-  const pairs = ids.flatMap((a) => ids.filter((b) => a < b).map((b) => [a, b]));
-  return pairs.filter(([a, b]) => linkOf(cluster, a, b, false)?.state === 'cut');
-}
-
 /** @param {{lagMs: number, lagEntries: number}} work */
 const lag = ({ lagMs, lagEntries }) => (lagEntries ? plural(lagEntries, 'entry', 'entries') : duration(lagMs || null));
 

@@ -54,8 +54,8 @@ function effectOf({ sides, nodes, failures_tolerated: spare }) {
   return running.some(({ answers }) => answers.some(({ degraded }) => degraded)) ? 3 : 4;
 }
 
-/** @param {any} plan @param {number[]} lose @param {number[][]} cut @param {number[][]} present Links cut already. */
-export function prediction(plan, lose, cut, present) {
+/** @param {any} plan @param {number[]} lose @param {number[][]} cut */
+export function prediction(plan, lose, cut) {
   const linkName = (/** @type {number[]} */ link) => `link ${link.join('–')}`;
   const faults = [lose.length ? [nodeList(lose)] : [], cut.map(linkName)].flat();
   const worstFirst = [...plan.keyspaces].sort((a, b) => effectOf(a) - effectOf(b));
@@ -76,7 +76,7 @@ export function prediction(plan, lose, cut, present) {
     h('p', h('strong', `If ${list(faults)} failed:`)),
     effects,
     plan.silent.length > 0 && h('p.muted', `The prediction also counts the silent ${nodeList(plan.silent)} as lost.`),
-    present.length > 0 && h('p.muted', `The prediction includes the silent ${few(present.map(linkName))}.`),
+    plan.silent_links && h('p.muted', `The prediction includes the silent ${few(plan.silent_links.map(linkName))}.`),
     (plan.shard_risks ?? []).map((/** @type {string} */ risk) => notice('bad', risk)),
     plan.promotion && notice('warn', null, withCode(plan.promotion.join(' '))),
     sections,
@@ -84,7 +84,7 @@ export function prediction(plan, lose, cut, present) {
     command(
       'plan',
       lose.length > 0 && ['--lose', lose.join()],
-      [...cut, ...present].map((link) => ['--cut', link.join('/')]),
+      cut.map((link) => ['--cut', link.join('/')]),
     ),
   ];
 }
