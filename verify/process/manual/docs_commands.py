@@ -53,6 +53,7 @@ PAGES = [
     "docs/reference/kafka.md",
     "docs/reference/plan.md",
     "docs/reference/redis.md",
+    "docs/reference/rewind.md",
     "docs/reference/schedules.md",
     "docs/start/first-application.md",
     "verify/process/manual/contract_sessions.txt",
