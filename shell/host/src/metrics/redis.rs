@@ -68,10 +68,10 @@ impl RedisMetrics {
     pub(super) fn register(registry: &mut Registry) -> RedisMetrics {
         let metrics = RedisMetrics::default();
         for ((name, help, _), family) in GAUGES.iter().zip(&metrics.gauges) {
-            registry.register(*name, *help, family.clone());
+            registry.register(name, help, family.clone());
         }
         for ((name, help, _), family) in COUNTERS.iter().zip(&metrics.counters) {
-            registry.register(*name, *help, family.clone());
+            registry.register(name, help, family.clone());
         }
         metrics
     }

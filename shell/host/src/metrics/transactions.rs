@@ -43,7 +43,7 @@ impl TransactionMetrics {
     pub(super) fn register(registry: &mut Registry) -> TransactionMetrics {
         let metrics = TransactionMetrics::default();
         for ((name, help, _), family) in GAUGES.iter().zip(&metrics.0) {
-            registry.register(*name, *help, family.clone());
+            registry.register(name, help, family.clone());
         }
         metrics
     }
