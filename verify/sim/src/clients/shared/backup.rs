@@ -32,8 +32,6 @@ const BEGIN_US: u64 = SECOND;
 pub(super) enum Source {
     /// A checkpoint with all acknowledged writes.
     Majority,
-    /// A checkpoint of the node's own copy.
-    Own,
     /// The fork with this cut and index.
     Fork(u64, u64),
 }
@@ -79,21 +77,14 @@ pub(super) async fn export(client: &Customer, shard: u32, source: Source) -> Res
     client.shop.exported.borrow_mut().insert((client.node.get(), shard));
     let server = Server::reach(client).await.ok_or_else(stopped)?;
     let majority = Majority { node: &server, keyspace: KEYSPACE, shard };
-    let (view, authority, cut) = match source {
-        Source::Own => {
-            (checkpointed(client, shard, SessionToken::default()).await?, Authority::Running, None)
-        }
+    let (view, cut) = match source {
         Source::Majority => {
             let session = server.run(client, majority.session(Duration::from_micros(BEGIN_US))).await;
-            (
-                checkpointed(client, shard, session.ok_or_else(stopped)??).await?,
-                Authority::Majority(majority),
-                None,
-            )
+            (checkpointed(client, shard, session.ok_or_else(stopped)??).await?, None)
         }
         Source::Fork(cut, index) => {
             let view = client.inspect(move |node, _| node.forked_shard(KEYSPACE, shard, cut, index)).await;
-            (view.ok_or_else(stopped)??, Authority::Majority(majority), Some(cut))
+            (view.ok_or_else(stopped)??, Some(cut))
         }
     };
     let export = ShardExport {
@@ -102,7 +93,7 @@ pub(super) async fn export(client: &Customer, shard: u32, source: Source) -> Res
         view: &view,
         users: None,
         known: &BTreeSet::new(),
-        authority,
+        authority: Authority::Majority(majority),
         origin: Origin::default(),
         cut,
     };
