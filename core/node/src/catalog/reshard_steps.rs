@@ -41,11 +41,9 @@ impl Reshard {
         let (old, replaced) = view.keyspace(name)?;
         let (successor, record) = view.keyspace(&successor_name(name, number)).map_err(|_| is_over(name))?;
         let lineage = records::creation(&record.value).lineage;
-        let lineage =
-            lineage.filter(|it| it.replaced_revision == replaced.mod_revision).ok_or_else(|| {
-                let message = format!("the contract of keyspace {name} has changed since the reshard began");
-                Problem::not_applied(ErrorCode::Conflict, message, "run the command again")
-            })?;
+        let lineage = lineage
+            .filter(|it| it.replaced_revision == replaced.mod_revision)
+            .ok_or_else(|| record_has_changed(name))?;
         Ok(Reshard { old, successor, record, lineage })
     }
 
@@ -214,6 +212,14 @@ fn standby_lags(name: &str) -> Problem {
         format!("the standby side has not stored the new shards of keyspace {name} yet"),
         "wait for its nodes, which `quorate status` shows, or run the command with --without-standby",
     )
+}
+
+/// The failure after a new revision of the keyspace's record, which does not show its cause.
+pub(super) fn record_has_changed(name: &str) -> Problem {
+    let message = format!(
+        "keyspace {name} has had a change of its contract, a recovery or a promotion during the reshard"
+    );
+    Problem::not_applied(ErrorCode::Conflict, message, "run the command again")
 }
 
 pub(crate) fn is_over(name: &str) -> Problem {

@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     api::reshard::{ReshardJob, ReshardStage, SenderReport, is_temporary},
-    catalog::{records, reshard_steps::STANDBY_NEXT_STEP},
+    catalog::{
+        records,
+        reshard_steps::{STANDBY_NEXT_STEP, record_has_changed},
+    },
     tasks::Shared,
 };
 
@@ -217,8 +220,7 @@ impl JobWatch {
         let name = &job.keyspace;
         let pause_ms = job.paused_ms.map_or(0, |since_ms| now.wall_ms.saturating_sub(since_ms));
         let problem = if is_altered {
-            let message = format!("the contract of keyspace {name} has changed since the reshard began");
-            Problem::not_applied(ErrorCode::Conflict, message, "begin the reshard again")
+            record_has_changed(name)
         } else if let Some(most_ms) = job.settings.pause_max_ms.filter(|most_ms| pause_ms > *most_ms) {
             pace::beyond_pause_max(name, "has lasted", most_ms)
         } else {
