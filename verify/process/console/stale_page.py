@@ -75,7 +75,7 @@ def cut_link(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         expect(link(tab, 0, 1, "round trip")).to_be_attached()
         expect(answer(tab, TOLERANCE)).to_have_text("No node")
         expect(prediction).to_contain_text("Requests fail without a majority in default.")
-        expect(prediction).to_contain_text("The prediction includes the silent link 1–2.")
+        expect(prediction).to_contain_text("The prediction includes the silent link 1\N{EN DASH}2.")
         tab.review("overview-cut-link")
 
         relays.heal()
