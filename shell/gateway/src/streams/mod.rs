@@ -13,7 +13,7 @@ mod rounds;
 mod turnstiles;
 
 use node::{GroupStatus, NodeStatus};
-use types::Role;
+use types::{Role, shard::split_successor};
 
 pub use access::{NodeStreams, follow_session};
 pub use budget::{FetchBudget, FetchReservation, off_runtime};
@@ -27,11 +27,12 @@ pub use turnstiles::{PlaceInLine, Turnstiles};
 
 use crate::NodeHandle;
 
-/// The groups that this node leads and that can have streams.
+/// The groups that this node leads and that can have streams. A reshard's hidden shards refuse all requests.
 pub(crate) fn led<'a>(node: &NodeHandle, status: &'a NodeStatus) -> Vec<&'a GroupStatus> {
     status
         .groups
         .iter()
         .filter(|group| group.role == Role::Leader && node.contract(&group.keyspace).is_some())
+        .filter(|group| split_successor(&group.keyspace).is_none())
         .collect()
 }
