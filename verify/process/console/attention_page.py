@@ -189,7 +189,7 @@ def cut_off_edit(tab: Tab) -> None:
     form = tab.page.get_by_role("dialog")
     tab.go("keys", keyspace="feed", key=f"post {HTML}")
     press(tab, "New key")
-    form.get_by_role("textbox", name="Key").fill(f"post {HTML}")
+    form.get_by_role("textbox", name="Key", exact=True).fill(f"post {HTML}")
     press(tab, "Write")
     expect(form).to_contain_text("The key already exists")
     press(tab, "Cancel")

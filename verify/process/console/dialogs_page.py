@@ -72,7 +72,7 @@ def unseen_values(tab: Tab, cluster: Cluster, keyspace: str, refusal: str) -> No
     key = Key(tab, cluster, keyspace, "unseen")
     key.put("first")
     form = key.open("New key")
-    form.get_by_role("textbox", name="Key").fill(key.name)
+    form.get_by_role("textbox", name="Key", exact=True).fill(key.name)
     press(tab, "Write")
     expect(form.get_by_role("alert")).to_contain_text(refusal)
     assert key.get() == "first"
@@ -101,7 +101,7 @@ def unseen_counts(tab: Tab, cluster: Cluster, keyspace: str, refusal: str) -> No
     add: dict[str, object] = {"increment": {"by": 1}}
     key.operate(add)
     form = key.open("New key")
-    form.get_by_role("textbox", name="Key").fill(key.name)
+    form.get_by_role("textbox", name="Key", exact=True).fill(key.name)
     form.get_by_label("Operation").select_option("Reset to 0")
     press(tab, "Write")
     expect(form.get_by_role("alert")).to_contain_text(refusal)

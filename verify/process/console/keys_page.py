@@ -120,7 +120,7 @@ def binary(tab: Tab, cluster: Cluster) -> None:
     tab.go("keys")
     press(tab, "New key")
     form.get_by_label("Percent-encoded").check()
-    form.get_by_role("textbox", name="Key").fill("a%00%fe")
+    form.get_by_role("textbox", name="Key", exact=True).fill("a%00%fe")
     form.get_by_label("Bytes in hex").check()
     form.get_by_role("textbox", name="Value").fill("00 ff 0d")
     press(tab, "Write")
