@@ -3,7 +3,7 @@
 use axum::{
     Json,
     body::Body,
-    http::{HeaderMap, Method, Uri},
+    http::{HeaderMap, Method, StatusCode, Uri},
 };
 use gateway::Scope;
 use node::{CatalogAnswer, CatalogOp, KeyspaceInfo, catalog::ReshardOp};
@@ -15,7 +15,7 @@ use quorate_api::{
     },
 };
 use tokio::time::Instant;
-use types::shard::split_successor;
+use types::{ErrorCode, Problem, shard::split_successor};
 
 use super::{CONTRACT_BYTES_MAX, described, parse, reshard_plan, reshard_report};
 use crate::{
@@ -119,7 +119,15 @@ pub(super) async fn ask(
     op: ReshardOp,
 ) -> Result<CatalogAnswer, HttpProblem> {
     let scope = Scope::new(path::keyspace(uri)?, params::time_limit(headers)?);
-    Ok(state.node()?.catalog(scope, CatalogOp::Reshard(op)).await?.0)
+    Ok(state.node()?.catalog(scope, CatalogOp::Reshard(op)).await.map_err(refused)?.0)
+}
+
+/// These requests have no conditional header, so a conflict has the status 409.
+pub(super) fn refused(problem: Problem) -> HttpProblem {
+    match problem.code {
+        ErrorCode::Conflict => HttpProblem::from(problem).with_status(StatusCode::CONFLICT),
+        _ => problem.into(),
+    }
 }
 
 fn number(uri: &Uri) -> Result<Option<u64>, HttpProblem> {

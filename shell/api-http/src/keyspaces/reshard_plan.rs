@@ -25,7 +25,11 @@ use types::{
     versions,
 };
 
-use super::{CONTRACT_BYTES_MAX, reshard::ask, reshard_report};
+use super::{
+    CONTRACT_BYTES_MAX,
+    reshard::{ask, refused},
+    reshard_report,
+};
 use crate::{HttpProblem, RequestState, body, health, params, path};
 
 /// A valid request, with the keyspace's contracts before and after it.
@@ -247,11 +251,11 @@ pub(super) async fn start(
         Some((job, progress)) if job.stage.is_running() => {
             match job.settings.sharding() == wanted.new.sharding() {
                 true => reshard_report::job(job, *progress),
-                false => return Err(already_running(&wanted.name).into()),
+                false => return Err(refused(already_running(&wanted.name))),
             }
         }
         _ => {
-            let settings = wanted.check().await?;
+            let settings = wanted.check().await.map_err(refused)?;
             let started = ask(&state, &uri, &headers, ReshardOp::Start(settings)).await?.into_started()?;
             reshard_report::job(&started, ReshardProgress::default())
         }
