@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use super::{SourceFile, docs::find};
 
 const PAGE: &str = "docs/reference/metrics.md";
+/// The Python client's fixtures for pytest, whose names look like metrics.
+const FIXTURES: [&str; 2] = ["quorate_keyspace", "quorate_server"];
 
 /// Compares the metrics that other pages name with the page of metrics.
 pub fn check(files: &[SourceFile]) -> Vec<String> {
@@ -21,5 +23,5 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
 /// Returns Quorate's own metrics that a page names.
 fn mentioned(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    words.filter(|word| word.starts_with("quorate_") && !word.ends_with('_'))
+    words.filter(|word| word.starts_with("quorate_") && !word.ends_with('_') && !FIXTURES.contains(word))
 }

@@ -1,8 +1,10 @@
 //! The cluster runs a [reshard](super::reshard) as a job, whose whole state is in facts of the meta group.
 //!
 //! The group's leader writes the job's row, which orders the next round. Each [sender](crate::sender_duty) follows that
-//! row in its own replica, and answers in a row of its own. Every write compares the revision of the job's row. So a
-//! new leader continues where the last one has stopped, and a deposed leader or a late sender changes nothing.
+//! row in its own replica, and answers in a row of its own. Every write compares the revision of the job's row.
+//!
+//! Guarantee G-RESHARD: a new leader continues where the last one has stopped, and a deposed leader or a late sender
+//! changes nothing.
 
 pub(crate) mod driver;
 mod pace;

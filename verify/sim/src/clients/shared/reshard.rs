@@ -90,9 +90,9 @@ impl Watch<'_> {
     }
 
     /// Checks a fact that only a new era may change.
-    fn check(&self, invariant: &'static str, holds: bool, message: String) {
+    fn check(&self, holds: bool, violation: Violation) {
         if !holds && !self.client.is_cut() {
-            self.client.require(Err(Violation::safety(invariant, message)));
+            self.client.require(Err(violation));
         }
     }
 
@@ -119,7 +119,7 @@ impl Watch<'_> {
             still_us = if has_changed { 0 } else { still_us + ASK_EVERY_US };
             if still_us >= STILL_US_MAX {
                 let message = format!("nothing has happened for {} s in {:?}", still_us / SECOND, self.job());
-                self.check("reshards_continue", !must_continue, message);
+                self.check(!must_continue, Violation::safety("reshards_continue", message));
                 return None;
             } else if self.may_give_up && healed_us >= SLOW_US_MAX && (has_changed || !must_continue) {
                 return None;
@@ -150,9 +150,8 @@ impl Watch<'_> {
         self.read().await?;
         let message = format!("a cancelled reshard continues as {:?}", self.job());
         self.check(
-            "frozen_shards_are_closed",
             !is_cancelled || self.job().stage == ReshardStage::Cancelled,
-            message,
+            Violation::safety("frozen_shards_are_closed", message),
         );
         Some(())
     }
@@ -180,12 +179,11 @@ impl Watch<'_> {
         // A lost attempt ends its pause.
         let is_held = (self.job().number, self.job().stage) == (number, ReshardStage::LastPass);
         let message = format!("a strong read after the freeze got {read:?}");
-        self.check("frozen_shards_are_closed", !is_held || read.is_err(), message);
+        self.check(!is_held || read.is_err(), Violation::safety("frozen_shards_are_closed", message));
         let is_open = matches!(opened, Ok(Reply { body: ReplyBody::Outcome(Outcome::Restored { .. }), .. }));
         self.check(
-            "reshard_copies_match",
             !is_held || !is_open,
-            "a new shard opens before the last pass".to_owned(),
+            Violation::safety("reshard_copies_match", "a new shard opens before the last pass".to_owned()),
         );
 
         if client.chance(200) {
@@ -198,7 +196,7 @@ impl Watch<'_> {
             // A tenth covers the drift of the clocks.
             let has_time = used_us + (client.now_us() - resumed_us) < TTL_MS * MS / 10 * 9;
             let message = format!("lease {id} had time left at the freeze, and is gone");
-            self.check("pause_costs_leases_nothing", exists || !has_time, message);
+            self.check(exists || !has_time, Violation::safety("pause_costs_leases_nothing", message));
         }
         Some(())
     }
