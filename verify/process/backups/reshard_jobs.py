@@ -91,7 +91,8 @@ def takeover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             done = wait_job(cluster, "done")
             cluster.start(second).wait_ready()
             wait_writes(load, cluster.founders)
-        history.judge_with([options.binary, "check"])
+        # Each shard has its own revisions. This checker still requires that those of a key grow.
+        history.judge_with([options.binary, "check", "--checker=linearizable"])
         equal((done["id"], done["from_shards"], shards_of(site)), (started["id"], 1, 4))
         assert done["ended_ms"] > killed_ms, f"the reshard has ended before the second kill: {done}"
         equal(archive.items() - site.keys().items(), set())
