@@ -33,7 +33,13 @@ def api(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
         tab.review("api")
         page.get_by_role("link", name="Problem").first.click()
         expect(page.get_by_role("table", name="Field")).to_contain_text("retry_safe")
+    return f"{len(document['paths'])} paths and their bodies open"
 
+
+def manual(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
+    with Cluster(options.binary, f"{folder}/data", nodes=1) as cluster, console_of(options, cluster) as tab:
+        page = tab.page
+        tab.go("api")
         page.goto(f"{tab.url}{page.get_by_role('link', name='Manual', exact=True).get_attribute('href')}")
         expect(page.locator("article abbr")).to_have_count(0)
         sidebar = page.get_by_role("navigation", name="Contents")
@@ -44,7 +50,7 @@ def api(options: argparse.Namespace, folder: str, _dice: random.Random) -> str:
         page.get_by_role("searchbox").fill("renew a certificate")
         page.get_by_role("link", name="\u203a Renew a certificate").first.click()
         expect(page.get_by_role("heading", name="Renew a certificate", exact=True)).to_be_in_viewport()
-    return f"{len(document['paths'])} paths, their bodies and the manual open"
+    return "the manual opens from the console, and its sidebar and its search lead to a page"
 
 
-PARTS: dict[str, harness.Part] = {"api": api}
+PARTS: dict[str, harness.Part] = {"api": api, "manual": manual}
