@@ -70,7 +70,9 @@ export default async function show(page) {
     const data = await read(`${base}/${kind}s`, { after: pages.cursor ?? before(find.value), limit: NAMES });
     /** @type {any[]} */
     const items = data[`${kind}s`];
-    if (!page.params.has(kind) && items.length) select(items[0].name);
+    // The queues of durable functions sort before most names, but the user's own are of more interest.
+    const first = items.find(({ name }) => !name.startsWith('_runs.')) ?? items.at(0);
+    if (!page.params.has(kind) && first) select(first.name);
     if (!items.length) {
       if (find.value || pages.cursor) return card(null, [empty('No further names'), pages.view(null)]);
       const example =

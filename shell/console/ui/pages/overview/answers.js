@@ -118,7 +118,10 @@ function needs(cluster) {
   if (attention.pending) return ['warn', waiting, 'Reconciliation starts by itself once a leader is in reach.'];
   if (texts.length) return ['warn', plural(texts.length + omitted, 'warning'), withCode(texts[0])];
   if (health.state !== 'ok') return ['warn', 'Unknown', health.says];
-  return ['ok', 'Nothing', 'There is no warning, and no write waits for a decision.'];
+  const queues = h('a', { href: href('streams', { tab: 'groups' }) }, 'queues');
+  const runs = h('a', { href: href('runs') }, 'runs');
+  const unchecked = ['This page does not check ', queues, ' or ', runs, '.'];
+  return ['ok', 'Nothing here', ['There is no warning, and no write waits for a decision. ', unchecked]];
 }
 
 /** @param {string} question @param {Answer} answer */

@@ -30,7 +30,9 @@ function jsonField(label) {
       try {
         JSON.parse(area.value || 'null');
       } catch (error) {
-        throw new Error(`Nothing was sent, because the ${label.toLowerCase()} is not JSON. ${error}`);
+        // The browser's message quotes a bare word, and so calls the very text invalid that the user should type.
+        const why = /^\s*["[{]/.test(area.value) ? error : 'Put a text in double quotation marks.';
+        throw new Error(`Nothing was sent, because the ${label.toLowerCase()} is not JSON. ${why}`);
       }
       return area.value || undefined;
     },

@@ -148,7 +148,7 @@ function cancelBacklog(target, key) {
  */
 export const keyActions = (target, key, isPaused, isStopped) =>
   h(
-    'div.row.end.actions',
+    'div.row.end.key-actions',
     (isPaused || isStopped) && button('Resume', () => changePause(target, 'resume', key)),
     !isPaused && button('Pause', () => changePause(target, 'pause', key)),
     button('Limits', () => changeLimits(target, key)),

@@ -1,12 +1,11 @@
 // The flow control of one stream: the queue's limits, its keys, and the overrides of single keys.
 import { h, render } from '../../lib/dom.js';
-import { sentence } from '../../lib/format.js';
-import { button, card, empty, live, notice, pager, stat, table } from '../../lib/ui.js';
+import { button, card, empty, live, pager, stat, table } from '../../lib/ui.js';
 import { PAGE_ROWS } from './delayed.js';
 import { changeLimits, changePause, keyActions, keyView, readOverrides } from './flow-actions.js';
 import { keysCard } from './job-keys.js';
 import { KEY_LIMITS, LIMITS, limitText, QUEUE_LIMITS } from './limits.js';
-import { queueReason } from './reasons.js';
+import { queueNotice } from './reasons.js';
 
 /** @typedef {import('./flow-actions.js').Override} Override */
 /** @typedef {import('./flow-actions.js').Target} Target */
@@ -18,7 +17,7 @@ function limitsCard(target) {
   const limits = QUEUE_LIMITS.map((name) => stat(LIMITS[name].title, limitText(flow[name]) || 'no limit'));
   return card(
     `Limits of ${stream}`,
-    [flow.blocked && notice('warn', sentence(`no job starts, since ${queueReason(flow)}`)), h('div.stats', limits)],
+    [queueNotice(flow), h('div.stats', limits)],
     button('Change limits', () => changeLimits(target)),
     button(`${flow.paused ? 'Resume' : 'Pause'} the queue`, () =>
       changePause(target, flow.paused ? 'resume' : 'pause'),

@@ -17,8 +17,8 @@ import { recordView, text } from './records.js';
  *   wait_ms: number, full?: boolean, flow: import('./limits.js').Flow}} Queue
  */
 /**
- * @typedef {{stream: string, partition: number, offset: number, timestamp_ms: number, value_base64: string?,
- *   attempts: number, last_error: string?, member: string?, due_in_ms: number?}} Job
+ * @typedef {{stream: string, partition: number, offset: number, timestamp_ms: number, key_base64: string?,
+ *   value_base64: string?, attempts: number, last_error: string?, member: string?, due_in_ms: number?}} Job
  */
 /** @typedef {import('./stream.js').Selection} Selection */
 
@@ -27,12 +27,15 @@ export const STATES = ['waiting', 'running', 'retrying', 'dying', 'dead'];
 
 /** @type {Record<State, string>} */
 const MEANINGS = {
-  waiting: 'Ready for a worker.',
+  waiting: 'They start when a worker is free, unless their key or the queue is blocked.',
   running: 'Leased to a worker.',
   retrying: 'Waiting for the end of a backoff or a snooze.',
   dying: "Out of attempts. A worker's next request appends their dead letters.",
   dead: 'Rejected or out of attempts. They stay until they are returned or cancelled.',
 };
+
+/** @type {import('../../lib/ui.js').Column<Job>} */
+const KEY_COLUMN = { title: 'Key', class: 'mono wrap', cell: (job) => text(job.key_base64) };
 
 /** The facts of a job that its state adds to the record. @param {State} state */
 function stateColumns(state) {
@@ -135,6 +138,7 @@ export function jobsView(selection, root, queue, changed) {
         [
           { title: 'Job', cell: jobName },
           { title: 'Time', cell: (job) => (job.timestamp_ms < 0 ? '–' : ago(job.timestamp_ms)) },
+          ...(jobs.some((job) => job.key_base64 !== null) ? [KEY_COLUMN] : []),
           { title: 'Value', class: 'mono wrap', cell: (job) => text(job.value_base64) },
           ...stateColumns(shown),
           {

@@ -3,12 +3,25 @@ import { path } from '../../lib/api.js';
 import { h, slot } from '../../lib/dom.js';
 import { capital, compact, count, duration, plural } from '../../lib/format.js';
 import { plot } from '../../lib/plot.js';
-import { badge, card, empty, live, manualLink, notice, pager, reveal, stat, table, tabs } from '../../lib/ui.js';
+import {
+  badge,
+  button,
+  card,
+  empty,
+  live,
+  manualLink,
+  notice,
+  pager,
+  reveal,
+  stat,
+  table,
+  tabs,
+} from '../../lib/ui.js';
 import { flowView } from './flow.js';
 import { deleteButton } from './group-actions.js';
 import { jobsView, STATES } from './jobs.js';
 import { localNotice, read, unavailableNotice } from './reads.js';
-import { blockedSummary } from './reasons.js';
+import { blockedNotice, blockedSummary } from './reasons.js';
 
 /** @typedef {import('./jobs.js').Queue} Queue */
 /** @typedef {import('./jobs.js').State} State */
@@ -83,7 +96,14 @@ export function showQueue(selection, root) {
       shown = { id, root, replaced, update: (view === 'keys' ? flowView : jobsView)(own, root, queue, refresh) };
     }
     shown.update(queue);
-    return [tabs(Object.entries(VIEWS), view, (chosen) => choose({ stream: queue.stream, view: chosen })), shown.root];
+    const open = (/** @type {string} */ chosen) => choose({ stream: queue.stream, view: chosen });
+    // The reasons are below the queue's limits, so `reveal` would leave them outside the window.
+    const why = button('Show why', () => open('keys').then(() => shown?.root.scrollIntoView()));
+    return [
+      tabs(Object.entries(VIEWS), view, open),
+      view === 'jobs' && blockedNotice(queue.flow, h('p', why)),
+      shown.root,
+    ];
   }
 
   const refresh = live(signal, root.appendChild(h('div.stack')), 2000, async () => {

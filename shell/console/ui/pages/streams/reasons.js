@@ -1,8 +1,9 @@
 // The reasons why a key or a whole queue starts no job, in plain words.
-import { duration, plural } from '../../lib/format.js';
-import { badge } from '../../lib/ui.js';
+import { duration, plural, sentence } from '../../lib/format.js';
+import { badge, notice } from '../../lib/ui.js';
 import { limitText } from './limits.js';
 
+/** @typedef {import('../../lib/dom.js').Child} Child */
 /** @typedef {import('./limits.js').Flow} Flow */
 /** @typedef {import('./job-keys.js').KeyState} KeyState */
 
@@ -19,15 +20,29 @@ const BLOCKS = {
 /** @type {Record<string, string>} */
 export const REASONS = { worker: 'Ready', ...BLOCKS, backoff: 'In a backoff', no_job: 'No job to start' };
 
+/** @param {Flow} flow */
+const blockedKeys = ({ keys }) => Object.keys(BLOCKS).reduce((sum, reason) => sum + (keys[reason] ?? 0), 0);
+
 /** A queue's cell in the list of streams. @param {Flow} flow */
-export function blockedSummary({ blocked, keys }) {
-  if (blocked) return badge(REASONS[blocked] ?? blocked, 'warn');
-  const total = Object.keys(BLOCKS).reduce((sum, reason) => sum + (keys[reason] ?? 0), 0);
+export function blockedSummary(flow) {
+  if (flow.blocked) return badge(REASONS[flow.blocked] ?? flow.blocked, 'warn');
+  const total = blockedKeys(flow);
   return total ? plural(total, 'key') : '–';
 }
 
+/** Says what stops a blocked queue. @param {Flow} flow @param {Child} [more] */
+export const queueNotice = (flow, more) =>
+  flow.blocked && notice('warn', sentence(`no job starts, since ${queueReason(flow)}`), more);
+
+/** Says that the queue or some of its keys are blocked. @param {Flow} flow @param {Child} more */
+export function blockedNotice(flow, more) {
+  const total = blockedKeys(flow);
+  const title = `The jobs of ${plural(total, 'key')} are blocked, so further workers do not help them.`;
+  return queueNotice(flow, more) || (total > 0 && notice('warn', title, more));
+}
+
 /** The clause that says what stops all keys of a blocked queue. @param {Flow} flow */
-export function queueReason({ blocked, concurrency, rate }) {
+function queueReason({ blocked, concurrency, rate }) {
   if (blocked === 'pause') return 'the queue is paused';
   if (blocked === 'rate') return `the queue has used up its rate of ${limitText(rate)}`;
   return `the queue is at its limit of ${plural(concurrency ?? 0, 'running job')}`;

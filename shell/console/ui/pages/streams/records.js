@@ -178,12 +178,12 @@ export function recordsView({ signal, keyspace, name }, root, title, partition, 
       ),
       h(
         'div.pager',
-        wanted === null ? badge('Live', 'ok') : badge('Paused'),
+        wanted === null ? badge('Live', 'ok') : badge('Not live'),
         h('span.grow.muted.small', start < stable && `Offsets ${count(start)} to ${count(stable - 1)}`),
         button('Older', async () => move(await windowBefore(fetch, start, oldest)), { disabled: oldest <= start }),
         button('Newer', () => move(next), { disabled: wanted === null || next >= stable }),
         wanted === null
-          ? button('Pause', () => move(oldest), { icon: 'pause' })
+          ? button('Stop following', () => move(oldest), { icon: 'pause' })
           : button('Follow', () => open(asked), { icon: 'play' }),
       ),
     ];

@@ -34,6 +34,10 @@ function cleanup({ cleanup: rules, retention_s, retention_bytes, groups }) {
   return waits ? `${rule} Retention waits until they are finished by ${list(groups)}.` : rule;
 }
 
+/** Links to each group's progress in the stream. @param {Selection} selection @param {string[]} groups */
+const groupLinks = ({ keyspace, name: stream }, groups) =>
+  groups.map((group, at) => [at > 0 && ', ', h('a', { href: href('streams', { keyspace, group, stream }) }, group)]);
+
 /** @param {Selection} selection @param {HTMLElement} root */
 export function showStream(selection, root) {
   const { page, signal, keyspace, name } = selection;
@@ -65,6 +69,7 @@ export function showStream(selection, root) {
         facts([
           ['Delivery', DELIVERY[contract.delivery] ?? contract.delivery],
           ['Retention', cleanup(contract)],
+          contract.groups.length > 0 && ['Declared groups', groupLinks(selection, contract.groups)],
           contract.ack && ['Acknowledged by', contract.ack],
           counts && ['Delayed', delayedSummary(counts)],
           counts && ['Schedules', counts.schedules ? count(counts.schedules) : 'None'],
