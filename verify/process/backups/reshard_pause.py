@@ -12,6 +12,7 @@ import argparse
 import contextlib
 import http.client
 import json
+import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -44,8 +45,9 @@ META_GROUP = "1"
 
 
 class Write(NamedTuple):
-    """The times at which a write was due, sent and acknowledged."""
+    """A write's writer, and the times at which it was due, sent and acknowledged."""
 
+    writer: int
     due: float
     sent: float
     done: float
@@ -108,7 +110,7 @@ def writer(site: BackupSite, options: argparse.Namespace, dice: Random, writes: 
         connection.request("PUT", f"{PATH}/keys/{key(dice.randrange(options.keys))}", b"y" * VALUE_BYTES, headers)
         response = connection.getresponse()
         equal((response.status, "code" in json.loads(response.read())), (200, False))
-        writes.append(Write(due, sent, time.monotonic()))
+        writes.append(Write(threading.get_ident(), due, sent, time.monotonic()))
 
     return write
 
@@ -149,8 +151,10 @@ def reshard(site: BackupSite, shards: int, quiet_s: float, writes: list[Write]) 
         assert time.monotonic() < ended + REMOVAL_S_MAX, "the old shards' files are still there"
         time.sleep(LOOK_EVERY_S)
     removed = time.monotonic()
-    # The writes of the removal's span need time to end.
-    time.sleep(1)
+    # A writer's later write shows that its writes of the last span have ended, however slow they were.
+    while len({write.writer for write in writes if write.sent >= removed}) < WRITERS:
+        assert time.monotonic() < removed + REMOVAL_S_MAX, "a writer has stopped"
+        time.sleep(LOOK_EVERY_S)
     paused = ended - report["pause_seconds"]
     summary = f"{shards} shards in {ended - began:.1f} s, pause {report['pause_seconds']:.2f} s"
     print(f"  {summary}, old files removed after {removed - ended:.1f} s")
