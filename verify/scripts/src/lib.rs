@@ -70,22 +70,6 @@ pub fn cases(script: &str, mut run: impl FnMut(&[&str]) -> String) -> String {
     output.trim_end().to_owned() + "\n"
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn results_are_written_where_the_format_has_them() {
-        let shout = |line: &str| line.to_uppercase();
-        let script = "# Notes.\na\n----\nold\nresult\n\nb\n";
-        assert_eq!(below(script, shout), "# Notes.\na\n----\nA\n\nb\n----\nB\n");
-        let quiet = |line: &str| (line != "b").then(|| shout(line));
-        assert_eq!(beside("# Notes.\na -> old\n\nb -> old\n", quiet), "# Notes.\na -> A\n\nb\n");
-        let joined = |lines: &[&str]| lines.concat();
-        assert_eq!(cases("a\nb\n----\nold\n\nc\n", joined), "a\nb\n----\nab\n\nc\n----\nc\n");
-    }
-}
-
 /// The line of a page below which everything is generated.
 const GENERATED: &str = "<!-- UPDATE=1 cargo test generates the rest of this page. -->\n";
 
@@ -102,5 +86,21 @@ pub fn check_page(page: &str, text: &str) {
         fs::write(&path, current).expect("it can be written");
     } else {
         assert!(written == current, "{page} differs from the code; UPDATE=1 writes it again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_are_written_where_the_format_has_them() {
+        let shout = |line: &str| line.to_uppercase();
+        let script = "# Notes.\na\n----\nold\nresult\n\nb\n";
+        assert_eq!(below(script, shout), "# Notes.\na\n----\nA\n\nb\n----\nB\n");
+        let quiet = |line: &str| (line != "b").then(|| shout(line));
+        assert_eq!(beside("# Notes.\na -> old\n\nb -> old\n", quiet), "# Notes.\na -> A\n\nb\n");
+        let joined = |lines: &[&str]| lines.concat();
+        assert_eq!(cases("a\nb\n----\nold\n\nc\n", joined), "a\nb\n----\nab\n\nc\n----\nc\n");
     }
 }

@@ -9,7 +9,7 @@ use super::{
     error::{AppendError, OpenError},
     groups::Groups,
     layout::{self, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader},
-    record,
+    newest, record,
     recovery::{self, RecoveredWal},
     spares::Spares,
 };
@@ -124,6 +124,8 @@ impl Wal {
                 (file, header.epoch, offset)
             }
         };
+        let sequence = groups.segments.back().expect("there is always an active segment").sequence;
+        newest::record(&*files, newest::recorded(&names), sequence)?;
         spares.ensure_one(&*files)?;
         let identity = *identity;
         let buffer = Rope::default();
@@ -304,6 +306,7 @@ impl Wal {
         let header = SegmentHeader::new(&self.identity, sequence, segment_bytes, boot_nonce);
         self.groups.drop_forgotten();
         let begun = begin_segment(&*self.files, &mut self.spares, &header, self.offset, &self.groups)?;
+        newest::record(&*self.files, Some(sequence - 1), sequence)?;
         (self.active, self.offset) = begun;
         self.epoch = header.epoch;
         self.groups.begin_segment(sequence, segment_bytes);

@@ -5,8 +5,8 @@
 //! crash interrupted. Damaged bytes that were durable cause an error with the file and offset, and nothing is
 //! rewritten.
 //!
-//! Two kinds of damage are not detected. Damage in only the very last frame of the log looks like a torn write, and
-//! the frame is cut off. The loss of whole segment files at either end goes unnoticed too.
+//! Damage in only the very last frame of the log looks like a torn write, and the frame is cut off. The loss of the
+//! oldest segments looks like their freeing, so the caller compares each group's start with its checkpoint.
 //!
 //! The byte layout, and the state after each kind of crash, are in `core/storage/LOG.md`.
 
@@ -15,6 +15,7 @@ mod error;
 mod groups;
 mod layout;
 mod log;
+mod newest;
 #[cfg(feature = "planted")]
 mod planted;
 mod record;

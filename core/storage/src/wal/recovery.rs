@@ -12,6 +12,7 @@ use super::{
     error::OpenError,
     groups::Groups,
     layout::{self, FORMAT_VERSION, FRAME_HEADER_BYTES, FrameSlot, SEGMENT_HEADER_BYTES, SegmentHeader},
+    newest,
     record::{self, LoggedWrite},
 };
 use crate::{Files, Identity};
@@ -84,6 +85,7 @@ pub(super) fn read_log(
     identity: &Identity,
 ) -> Result<ReadLog, OpenError> {
     let headers = read_headers(files, names, identity)?;
+    newest::check(names, headers.last().map(|(_, header)| header.sequence))?;
     let mut reader = Reader { groups: Groups::default(), entries: BTreeMap::new(), previous: None };
     let newest = headers.len().checked_sub(1);
     let mut read = ReadLog::default();

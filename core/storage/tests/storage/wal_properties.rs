@@ -357,7 +357,7 @@ proptest! {
         bench.retain(keep);
         appends[half..].iter().for_each(|changes| bench.append(changes));
         let last_frame = bench.last_frame();
-        let names = bench.files.list().unwrap();
+        let names = bench.files_with_content();
         for (name, offset, bit) in places {
             let name = &names[name.index(names.len())];
             let offset = offset.index(8192) as u64;
@@ -369,6 +369,12 @@ proptest! {
 }
 
 impl Bench {
+    fn files_with_content(&self) -> Vec<String> {
+        let mut names = self.files.list().unwrap();
+        names.retain(|name| !self.files.contents(name).unwrap().is_empty());
+        names
+    }
+
     /// The newest segment's name, and the start and end of its last frame, which comes from an append of known
     /// length.
     fn last_frame(&mut self) -> (String, u64, u64) {
@@ -410,7 +416,7 @@ fn every_single_byte() {
         bench.append(&[Change { group, count: 3, back: 0, bytes, hard_state: true, reset: false }]);
     }
     let last_frame = bench.last_frame();
-    for name in bench.files.list().unwrap() {
+    for name in bench.files_with_content() {
         for offset in 0..8192 {
             if !(last_frame.0 == name && (last_frame.1..last_frame.2).contains(&offset)) {
                 flip(&bench.files, &bench.model, &name, offset, 0x04);

@@ -51,11 +51,12 @@ const NAMES: [&str; 20] = [
     RECOVERY_FILE,
 ];
 /// Prefixes and suffixes of the node's numbered files.
-const PATTERNS: [(&str, &str); 8] = [
+const PATTERNS: [(&str, &str); 9] = [
     ("run-", ".rows"),
     ("run-", ".values"),
     ("wal-", ".log"),
     ("wal-spare-", ""),
+    ("wal-newest-", ""),
     ("seg-", ".log"),
     ("snapshot-", ".tmp"),
     ("differs-", ""),

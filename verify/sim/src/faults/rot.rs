@@ -106,15 +106,20 @@ pub(super) fn rot_store(files: &MemFiles, dice: &mut Dice) -> Option<String> {
     Some(STATE_FILE.into())
 }
 
-/// Cuts off the end of a log file or of a file of the state store. A run's file may be lost altogether.
+/// Cuts off the end of a log file or of a file of the state store. A run's file, or the log's newest one, may be lost
+/// altogether.
 pub(super) fn truncate(files: &MemFiles, dice: &mut Dice) -> Option<String> {
     let mut names: Vec<String> = segments(files).into_iter().map(|(name, _)| name).collect();
+    let newest = names.last().cloned();
     names.push(STATE_FILE.into());
     let name = match draw_run(files, dice) {
         Some((name, _)) if dice.chance(400) => return files.remove(&name).ok().map(|()| name),
         Some((name, _)) => name,
         None => names.swap_remove(dice.below(names.len() as u64) as usize),
     };
+    if Some(&name) == newest.as_ref() && dice.chance(400) {
+        return files.remove(&name).ok().map(|()| name);
+    }
     let mut bytes = files.contents(&name).filter(|bytes| !bytes.is_empty())?;
     bytes.truncate(dice.below(bytes.len() as u64) as usize);
     files.set_contents(&name, bytes);
