@@ -193,13 +193,16 @@ fn record(draft: &mut Draft<'_>, run: &mut Run, new: &NewStep) -> Planned<Option
     }
     let key = run.keys.named(Part::Step, &new.name);
     let mut step = match draft.get::<StepRecord>(&key)? {
-        None => first_record(draft.now_ms, run, new)?,
+        None => first_record(run, new)?,
         Some(StepRecord { step, .. }) if is_open(&step) => step,
         Some(_) => {
             let message = format!("the run has recorded a step with the name {:?} already", new.name);
             return Err(invalid(message, "give each step of a run its own name, such as by a counter").into());
         }
     };
+    if step.attempts == 0 {
+        step.started_ms = draft.now_ms.saturating_sub(new.duration_ms);
+    }
     (step.kind, step.state, step.ended_ms) = (new.kind, StepState::Waiting, None);
     run.header.has_undone |= new.kind == StepKind::Undo;
     match (new.kind, &new.error) {
@@ -229,7 +232,7 @@ fn is_open(step: &Step) -> bool {
     !is_recorded || has_bug!(StepIgnoresOwner) || has_bug!(OwnerNotCounted)
 }
 
-fn first_record(now_ms: u64, run: &mut Run, new: &NewStep) -> Result<Step, Problem> {
+fn first_record(run: &mut Run, new: &NewStep) -> Result<Step, Problem> {
     // A run at its limit can still undo each step.
     let steps_max = if new.kind == StepKind::Undo { 2 * limits::STEPS_MAX } else { limits::STEPS_MAX };
     if run.header.steps >= steps_max {
@@ -237,8 +240,7 @@ fn first_record(now_ms: u64, run: &mut Run, new: &NewStep) -> Result<Step, Probl
         return Err(invalid(message, "move work into children, or start a new run from a transaction step"));
     }
     run.header.steps += 1;
-    let started_ms = now_ms.saturating_sub(new.duration_ms);
-    Ok(Step { name: new.name.clone(), number: run.header.steps - 1, started_ms, ..Step::default() })
+    Ok(Step { name: new.name.clone(), number: run.header.steps - 1, ..Step::default() })
 }
 
 /// Counts a value towards the run's size.

@@ -170,7 +170,10 @@ fn resume_one(draft: &mut Draft<'_>, keys: &RunKeys, (): &()) -> Planned<(bool, 
             matches!(step.state, StepState::Failed | StepState::TimedOut) && step.kind != StepKind::Child
         };
         if let Some(StepRecord { step, .. }) = draft.get::<StepRecord>(&key)?.filter(has_failed) {
-            let open = Step { state: StepState::Waiting, attempts: 0, ended_ms: None, ..step };
+            // The step starts afresh. An old error or time would belong to attempts that it no longer counts.
+            let Step { name, number, kind, .. } = step;
+            let (state, started_ms) = (StepState::Waiting, draft.now_ms);
+            let open = Step { name, number, kind, state, started_ms, ..Step::default() };
             draft.put(key, &StepRecord::from(open));
         }
     }

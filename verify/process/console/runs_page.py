@@ -157,6 +157,7 @@ def check_signal_and_resumption(tab: Tab, shop: Shop) -> None:
         tab.page.context.set_offline(False)
         expect(state(tab)).to_have_text("completed")
     expect(rows(tab, "Steps").get_by_role("button")).to_have_text(["reserve", "charge", "address", "a label"])
+    expect(rows(tab, "Steps").last).not_to_contain_text("the post is closed")
     assert shop.order.result(HTML) == LARGE
 
 

@@ -119,7 +119,9 @@ fn a_failed_child_fails_the_gather_and_both_can_be_resumed() {
     world.leave(&world.begin("mail").0, returning("1"));
     assert!(done(runs::resume(&world, "order", "1")).unwrap().0);
     let (parent, _) = world.begin("order");
-    assert_eq!(recorded(&world.commit(&parent, gather("all", 0..2)), "all").state, StepState::Completed);
+    let reply = world.commit(&parent, gather("all", 0..2));
+    let all = recorded(&reply, "all");
+    assert_eq!((all.state, all.error.as_deref()), (StepState::Completed, None));
     let status = world.status("order", "1");
     assert_eq!((status.children_ended, status.children_failed), (2, 0));
 }

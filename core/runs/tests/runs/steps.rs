@@ -188,8 +188,12 @@ fn a_step_is_retried_after_its_backoff_and_a_resumption_repeats_it() {
     assert_eq!(done(runs::resume(&world, "order", "1")).unwrap(), (true, State::Queued));
     let (job, reply) = world.begin("order");
     assert!(!reply.stopping && !recorded(&reply, "charge").state.is_final(), "{reply:?}");
+    assert_eq!((recorded(&reply, "charge").attempts, recorded(&reply, "charge").error.as_deref()), (0, None));
+    world.pass(10);
     world.leave(&job, ending(value("charge", "1")));
     assert_eq!(world.state("order", "1"), State::Completed);
+    let charge = done(runs::show(&world, "order", "1", None)).unwrap().steps.remove(0);
+    assert_eq!((charge.attempts, charge.error, charge.ended_ms), (1, None, Some(charge.started_ms)));
     assert_eq!(code(done(runs::resume(&world, "order", "1"))), ErrorCode::Conflict);
 }
 
