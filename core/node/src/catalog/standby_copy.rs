@@ -1,5 +1,5 @@
 //! Whether the standby side can store the new shards of a [reshard](super::reshard). The keyspace is paused until it
-//! has them, so the question comes before the pause, and during the pause.
+//! has them, so the question comes before each attempt's copy, before the pause, and during the pause.
 //!
 //! A shard is stored once a majority of its standby replicas has it, as `Group::standby_index` counts them.
 

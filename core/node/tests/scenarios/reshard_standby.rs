@@ -1,8 +1,11 @@
 //! The nodes know whether the standby side can store the new shards.
 
-use node::{CatalogAnswer, CatalogOp, Op, PlacerOp, ReplyBody, catalog::ReshardOp};
+use node::{
+    CatalogAnswer, CatalogOp, Op, PlacerOp, ReplyBody,
+    catalog::{ReshardOp, ReshardSettings, ReshardStage},
+};
 use types::{
-    Contract, Limits, NodeId,
+    Contract, Limits, NodeId, Sharding,
     contract::Placement,
     topology::{NodeAddresses, TopologyChange},
 };
@@ -58,6 +61,27 @@ fn only_the_standby_nodes_that_get_a_copy_count() {
         obstacle(&mut cluster, "placed").unwrap(),
         "node 3 cannot be reached, node 4 cannot be reached"
     );
+}
+
+#[test]
+fn no_copy_begins_for_a_switch_that_needs_a_dead_standby_side() {
+    let mut cluster = with_standby(&[false]);
+    kill(&mut cluster, NodeId(3));
+    let mut start = |without_standby| {
+        let mut settings = ReshardSettings::new(Sharding::xxh3(2));
+        settings.without_standby = without_standby;
+        call(&mut cluster, AT, "default", Op::Catalog(CatalogOp::Reshard(ReshardOp::Start(settings))))
+            .unwrap();
+        // The job gives the standby side 10 s for a restart.
+        cluster.run_ms(12_000);
+        cluster.machines[&AT].node.reshard_jobs().pop().unwrap()
+    };
+    let failed = start(false);
+    assert_eq!((failed.stage, failed.passes), (ReshardStage::Failed, 0));
+    let error = failed.error.unwrap();
+    assert!(error.message.contains("node 3 cannot be reached"), "{error:?}");
+    assert!(error.next_step.contains("--without-standby"), "{error:?}");
+    assert_eq!(start(true).stage, ReshardStage::Copying);
 }
 
 #[test]

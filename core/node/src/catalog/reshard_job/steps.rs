@@ -79,11 +79,14 @@ pub(crate) async fn run(task: Task, job: ReshardJob, step: Step, facts: StepFact
     };
     match &step {
         Step::Write(_) => {}
-        Step::Begin => draft_attempt(&mut meta.task, &mut draft, job, facts).await?,
+        Step::Begin => {
+            check_standby(&draft, &job, &facts)?;
+            draft_attempt(&mut meta.task, &mut draft, job, facts).await?;
+        }
         Step::Prepare => return prepare(meta, draft, job, &facts).await,
         Step::Freeze => {
             let reshard = Reshard::find(&draft.view, &job.keyspace, job.number)?;
-            check_standby(&draft, &job, &reshard, &facts)?;
+            check_standby(&draft, &job, &facts)?;
             let frozen = reshard.freeze(&mut meta.task).await?;
             return write(meta, &pace::with_round(ReshardJob { frozen, ..job }, ReshardStage::LastPass))
                 .await;
@@ -125,16 +128,12 @@ async fn draft_attempt(
     Ok(())
 }
 
-/// Returns whether the job waits for the standby side. Fails if that wait is hopeless now.
-fn check_standby(
-    draft: &Draft,
-    job: &ReshardJob,
-    reshard: &Reshard,
-    facts: &StepFacts,
-) -> Result<bool, Setback> {
-    let waits = !job.settings.without_standby && has_standby_copy(draft, reshard);
-    let obstacle = standby_copy::obstacle(&draft.view, &job.keyspace, &facts.placer).filter(|_| waits);
-    obstacle.map_or(Ok(waits), |obstacle| Err(Setback::StandbyObstacle(obstacle)))
+/// Fails if the switch would now wait in vain for the standby side.
+fn check_standby(draft: &Draft, job: &ReshardJob, facts: &StepFacts) -> Result<(), Setback> {
+    match standby_copy::obstacle(&draft.view, &job.keyspace, &facts.placer) {
+        Some(obstacle) if !job.settings.without_standby => Err(Setback::StandbyObstacle(obstacle)),
+        _ => Ok(()),
+    }
 }
 
 /// A wait for the standby side ends with `UNAVAILABLE` when its time is up.
@@ -150,7 +149,8 @@ async fn prepare(
 ) -> Result<(), Setback> {
     let reshard = Reshard::find(&draft.view, &job.keyspace, job.number)?;
     if reshard.lineage.is_copying {
-        if check_standby(&draft, &job, &reshard, facts)? {
+        check_standby(&draft, &job, facts)?;
+        if !job.settings.without_standby && has_standby_copy(&draft, &reshard) {
             reshard.await_passes_on_standby(&mut meta.task).await.map_err(of_standby_wait)?;
         }
         // From this record on, the shards begin no Kafka transaction, and the gateways expect the pause.
@@ -181,7 +181,8 @@ async fn switch(
         let message = format!("the old shards of keyspace {} have changed since their freeze", job.keyspace);
         return Err(Problem::not_applied(ErrorCode::Conflict, message, "begin the reshard again").into());
     }
-    if check_standby(draft, &job, &reshard, facts)? {
+    check_standby(draft, &job, facts)?;
+    if !job.settings.without_standby && has_standby_copy(draft, &reshard) {
         await_standby(task, &job.keyspace, reshard.successor.group).await.map_err(of_standby_wait)?;
     }
     let (group, ended_ms) =
