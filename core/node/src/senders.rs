@@ -73,7 +73,11 @@ pub struct ShardContents {
 }
 
 impl ShardContents {
-    fn of(store: &Store, group: GroupId, new: Option<GroupId>) -> Result<ShardContents, StoreError> {
+    pub(crate) fn of(
+        store: &Store,
+        group: GroupId,
+        new: Option<GroupId>,
+    ) -> Result<ShardContents, StoreError> {
         let records = provisional::Records::of(store, group);
         let (totals, mut pending) = (records.totals()?, 0);
         for write in stored_writes(store, group)? {

@@ -62,12 +62,21 @@ pub struct ReplicaSize {
     pub stream_bytes: u64,
     /// Number of idempotency keys.
     pub idempotency_keys: u64,
+    /// Number of those that are not automatic.
+    #[serde(default)]
+    pub chosen_idempotency_keys: u64,
     /// Number of the leases whose home is this shard.
     #[serde(default)]
     pub leases: u64,
     /// Number of streams.
     #[serde(default)]
     pub streams: u64,
+    /// Number of the outcomes of provisional writes, and of this node's writes without an outcome.
+    #[serde(default)]
+    pub provisional_writes: u64,
+    /// Number of reservations.
+    #[serde(default)]
+    pub reservations: u64,
 }
 
 /// The shards of a paused keyspace.

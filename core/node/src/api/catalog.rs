@@ -131,10 +131,16 @@ pub struct ShardSize {
     pub stream_bytes: u64,
     /// Number of its idempotency keys.
     pub idempotency_keys: u64,
+    /// Number of those that are not automatic.
+    pub chosen_idempotency_keys: u64,
     /// Number of the leases whose home it is.
     pub leases: u64,
     /// Number of its streams.
     pub streams: u64,
+    /// Number of the outcomes of its provisional writes, and of this node's writes without an outcome.
+    pub provisional_writes: u64,
+    /// Number of its reservations.
+    pub reservations: u64,
 }
 
 /// The new contract of a keyspace.

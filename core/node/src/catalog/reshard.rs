@@ -6,8 +6,8 @@
 //! The switch and the cancellation both remove that record by a compare-and-set, so only one of them succeeds. The
 //! [cluster](super::reshard_job) runs the phases of a reshard, and a client those of a restore into other shards.
 
-use keyspace::{Outcome, Query, Txn, TxnOutcome, idempotency::Summary, lease, restore::REVISIONS_SKIPPED};
-use storage::{GroupState, ReadRows, Row};
+use keyspace::{Outcome, Query, Txn, TxnOutcome, idempotency::Summary, restore::REVISIONS_SKIPPED};
+use storage::{GroupState, ReadRows, Row, Store, StoreError};
 use types::{
     Applied, Contract, ErrorCode, GroupId, Problem, Replica, SessionToken,
     contract::{OnPartition, Replication, check_name},
@@ -32,6 +32,7 @@ use crate::{
     },
     directory::{Lineage, TERMS_SKIPPED},
     placer,
+    senders::ShardContents,
     tasks::{LocalState, Task},
 };
 
@@ -185,15 +186,9 @@ fn facts_of(
     let (store, limits) = (local.store, &local.config.limits);
     let groups = local.directory.get(name).into_iter().flat_map(|keyspace| (0..).zip(keyspace.groups()));
     // A read error only makes the estimate too low. The copy then fails.
-    let shards = groups.filter(|(_, group)| local.raft.get(*group).is_some()).map(|(shard, group)| {
-        let GroupState { revision, keys, bytes, .. } = store.state(group);
-        let idempotency_keys = Summary::of(store, group).map_or(0, |summary| summary.keys());
-        let stream_bytes = store.segment_bytes(group);
-        let leases = lease::count(store, group).unwrap_or(0);
-        let streams = stream::passes::totals(store, group).map_or(0, |totals| totals.streams);
-        let bytes = bytes + stream_bytes;
-        (shard, ShardSize { revision, keys, bytes, stream_bytes, idempotency_keys, leases, streams })
-    });
+    let shards = groups
+        .filter(|(_, group)| local.raft.get(*group).is_some())
+        .filter_map(|(shard, group)| Some((shard, shard_size(store, group).ok()?)));
     let idempotency_keys_max = limits.caps_idempotency_keys.then_some(limits.idempotency_keys_max);
     let with_progress = |job: ReshardJob| {
         let progress = job.progress(&reshard_job::reports(store, &job).unwrap_or_default());
@@ -206,6 +201,23 @@ fn facts_of(
         idempotency_keys_max,
         standby_obstacle,
     }
+}
+
+fn shard_size(store: &Store, group: GroupId) -> Result<ShardSize, StoreError> {
+    let GroupState { revision, bytes, .. } = store.state(group);
+    let (contents, stream_bytes) = (ShardContents::of(store, group, None)?, store.segment_bytes(group));
+    Ok(ShardSize {
+        revision,
+        keys: contents.keys,
+        bytes: bytes + stream_bytes,
+        stream_bytes,
+        idempotency_keys: contents.idempotency_keys,
+        chosen_idempotency_keys: Summary::of(store, group)?.chosen_keys(),
+        leases: contents.leases,
+        streams: contents.streams.streams,
+        provisional_writes: contents.provisional_writes,
+        reservations: contents.reservations,
+    })
 }
 
 /// Drafts the removal of a successor's record, and of the placements of the shards that begin with the group `ended`.

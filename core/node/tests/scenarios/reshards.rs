@@ -235,7 +235,11 @@ fn a_limit_of_idempotency_keys_counts_the_copies_in_the_old_shards_once() {
         call(&mut cluster, at, "default", phase(ReshardOp::Start(settings))).unwrap();
         cluster.run_ms(500);
         let job = Reshard { at, duties: Vec::new() }.run_to(&mut cluster, outcome);
-        assert_eq!(job.error.is_some_and(|it| it.message.contains("idempotency_keys_max")), most == 5);
+        let names_limit_and_next_step = job.error.is_some_and(|it| {
+            it.message.contains("idempotency_keys_max, which is 5")
+                && it.next_step.contains("raise the limit")
+        });
+        assert_eq!(names_limit_and_next_step, most == 5);
     }
 }
 

@@ -14,7 +14,7 @@ use node::catalog::{
 };
 use quorate_api::{
     health::HealthState,
-    reshard::{DroppedKind, ReshardJob, ReshardPlan, ReshardRequest},
+    reshard::{DroppedKind, ReplicaSize, ReshardJob, ReshardPlan, ReshardRequest},
 };
 use survey::words::{self, counted};
 use tokio::time::Instant;
@@ -104,9 +104,12 @@ impl Wanted {
         if keeps(DroppedKind::Leases) && leases > LEASES_MAX * u64::from(new.shards) {
             certain.push(format!("the keyspace has {leases} leases, and a shard holds at most {LEASES_MAX}"));
         }
+        certain.extend(unmovable(&shards, request));
         let of_space = if spare_bytes == Some(0) { &mut certain } else { &mut doubtful };
         of_space.extend(capacity.lack_of_space(least, *new));
-        doubtful.extend(capacity.excess_of_records(least.records));
+        // Old shards may have copies of the same keys, so only the fullest shard gives a lower bound.
+        let chosen = shards.iter().map(|it| it.chosen_idempotency_keys).max().unwrap_or(0);
+        doubtful.extend(capacity.excess_of_records(chosen).filter(|_| keeps(DroppedKind::IdempotencyKeys)));
         doubtful
             .extend(capacity.refused_appends(least, *new).filter(|_| shards.iter().any(|it| it.streams > 0)));
         let has_degraded = status.groups.iter().any(|it| it.keyspace == *name && it.provisional.is_some());
@@ -151,7 +154,8 @@ impl Wanted {
         }
         let Obstacles { certain, doubtful, standby, records_max } = self.plan().await?.1;
         let (code, sentences, next_step) = if !certain.is_empty() {
-            let next_step = "repair the nodes, free disk space or use more shards; see `quorate status`";
+            let next_step =
+                "repair the nodes, free disk space, use more shards or pass --drop; see `quorate status`";
             (ErrorCode::Conflict, [certain, doubtful].concat(), next_step)
         } else if !doubtful.is_empty() && !self.request.force {
             (ErrorCode::Conflict, doubtful, "remove these obstacles, or pass --force")
@@ -178,6 +182,21 @@ impl Wanted {
             (self.request.without_standby, self.request.pause_max_ms);
         settings
     }
+}
+
+/// A sentence for each kind of data that cannot move, and that the request does not drop.
+fn unmovable(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<String> {
+    let writes: u64 = shards.iter().map(|it| it.provisional_writes).sum();
+    let reservations: u64 = shards.iter().map(|it| it.reservations).sum();
+    let kinds = [
+        (DroppedKind::ProvisionalWrites, writes, "provisional write", "provisional-writes"),
+        (DroppedKind::Reservations, reservations, "reservation", "reservations"),
+    ];
+    let kept = kinds.into_iter().filter(|(kind, count, ..)| *count > 0 && !request.drop.contains(kind));
+    kept.map(|(_, count, noun, word)| {
+        format!("{} cannot move to other shards, so the reshard needs --drop {word}", counted(count, noun))
+    })
+    .collect()
 }
 
 /// A sentence for each kind of client that would break under the new contract.

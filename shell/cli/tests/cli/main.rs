@@ -24,6 +24,7 @@ mod prefixes;
 mod process;
 mod readers;
 mod released;
+mod reshards;
 mod restored_numbers;
 mod rewind;
 mod runs;

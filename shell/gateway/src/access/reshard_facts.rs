@@ -26,9 +26,18 @@ impl AccessState {
         facts: &ReshardFacts,
     ) -> Result<ReshardState, Problem> {
         let (disk, clients) = (link.status().await?.disk, &self.peers.bound_clients);
-        let size = |(&shard, size): (&u32, &ShardSize)| {
-            let ShardSize { revision, keys, bytes, stream_bytes, idempotency_keys, leases, streams } = *size;
-            ReplicaSize { shard, revision, keys, bytes, stream_bytes, idempotency_keys, leases, streams }
+        let size = |(&shard, size): (&u32, &ShardSize)| ReplicaSize {
+            shard,
+            revision: size.revision,
+            keys: size.keys,
+            bytes: size.bytes,
+            stream_bytes: size.stream_bytes,
+            idempotency_keys: size.idempotency_keys,
+            chosen_idempotency_keys: size.chosen_idempotency_keys,
+            leases: size.leases,
+            streams: size.streams,
+            provisional_writes: size.provisional_writes,
+            reservations: size.reservations,
         };
         Ok(ReshardState {
             running: None,

@@ -89,6 +89,11 @@ impl Summary {
         self.chosen.keys + self.queue(KeyKind::Automatic).keys
     }
 
+    /// Number of the chosen keys among them. A limit counts each kind separately.
+    pub fn chosen_keys(&self) -> u64 {
+        self.chosen.keys
+    }
+
     /// Whether a limit of `keys_max` has forgotten chosen keys before their time, or is about to.
     pub fn cuts_chosen_keys(&self, keys_max: u64) -> bool {
         self.chosen.is_cut || self.chosen.keys > keys_max

@@ -1,0 +1,34 @@
+//! The refusals of a reshard before its copy.
+
+use serde_json::json;
+
+use crate::cluster::Cluster;
+
+#[tokio::test]
+async fn a_reservation_refuses_a_reshard_unless_it_is_dropped() {
+    let (cluster, _) = Cluster::single(1);
+    for line in [
+        "keyspace create stock --values counter --on-partition degrade",
+        "value incr pen 100 --keyspace stock",
+        "value reserve pen --node 0 --amount 30 --keyspace stock",
+        "keyspace alter stock --on-partition reject",
+    ] {
+        cluster.run(0, line).await;
+    }
+    let refusal = cluster.run(1, "keyspace reshard stock --shards 2 --force").await;
+    assert!(refusal.contains("1 reservation cannot") && refusal.contains("--drop reservations"), "{refusal}");
+    assert!(cluster.run(0, "keyspace reshard stock --status").await.contains("has had no reshard"));
+    let done = cluster.run(0, "keyspace reshard stock --shards 2 --drop reservations").await;
+    assert!(done.contains("has 2 shards"), "{done}");
+}
+
+#[tokio::test]
+async fn automatic_idempotency_keys_do_not_count_against_the_limit_of_chosen_keys() {
+    let (cluster, _) = Cluster::single_with(1, |config| config.limits.idempotency_keys_max = Some(2));
+    for key in ["~auto:first", "~auto:second", "first", "second"] {
+        cluster.run(0, &format!("put key value --idempotency-key {key}")).await;
+    }
+    let plan = cluster.json(0, "keyspace reshard default --shards 2 --dry-run").await;
+    assert_eq!(json!([plan["idempotency_keys"], plan["obstacles"]]), json!([4, []]));
+    cluster.run(0, "keyspace reshard default --shards 2").await;
+}
