@@ -3,7 +3,7 @@
 
 use keyspace::Outcome;
 use stream::Refusal;
-use types::{ErrorCode, GroupId, Problem};
+use types::{ErrorCode, GroupId, Problem, Reason};
 
 use super::Node;
 use crate::{
@@ -67,10 +67,11 @@ impl Node {
     }
 }
 
-/// The cause of a failure. A step that has lost a race, or whose leader or keyspace is gone, has not failed.
+/// The cause of a failure. A step that has lost a race or met a reshard, or whose leader or keyspace is gone, has not
+/// failed.
 fn failure_of(result: &Result<Reply, Problem>) -> Option<ErrorCode> {
     let code = match result {
-        Err(problem) if !steps::is_restart(problem) => problem.code,
+        Err(problem) if !steps::is_restart(problem) && problem.reason != Reason::Reshard => problem.code,
         Ok(Reply { body: ReplyBody::Outcome(Outcome::Stream { result: Err(refusal), .. }), .. })
             if !matches!(refusal, Refusal::Taken | Refusal::UntrackedJob { .. }) =>
         {
@@ -79,4 +80,17 @@ fn failure_of(result: &Result<Reply, Problem>) -> Option<ErrorCode> {
         _ => return None,
     };
     (!matches!(code, ErrorCode::NotLeader | ErrorCode::KeyspaceNotFound)).then_some(code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::problems::keyspace_paused;
+
+    #[test]
+    fn a_paused_keyspace_is_no_failure() {
+        assert_eq!(failure_of(&Err(keyspace_paused("shop"))), None);
+        let outage = Problem::not_applied(ErrorCode::Unavailable, "the node stops", "retry");
+        assert_eq!(failure_of(&Err(outage)), Some(ErrorCode::Unavailable));
+    }
 }

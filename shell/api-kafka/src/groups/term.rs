@@ -15,6 +15,7 @@ use kafka::{
 };
 use node::BackgroundStep;
 use stream::{Change, ChangeResult, GroupSummary, Query, Refusal, limits::NAME_BYTES_MAX};
+use types::Reason;
 
 use super::{Call, Leader, slot::Slot};
 
@@ -40,7 +41,8 @@ impl Term {
         gateway::tasks::spawn(async move {
             let loading = async {
                 while let Err(failure) = own.load_occupied().await {
-                    if failure != super::DEPOSED {
+                    let is_paused = matches!(&failure, Failure::Node(it) if it.reason == Reason::Reshard);
+                    if failure != super::DEPOSED && !is_paused {
                         let failures = own.leader.node().background_failures();
                         failures.note(BackgroundStep::KafkaGroups, None, None, &failure);
                     }

@@ -187,9 +187,9 @@ impl Feed {
         });
     }
 
-    /// Reports a step that the feed repeats. A keyspace that is gone needs no feed, so that is no failure.
+    /// Reports a step that the feed repeats. A keyspace that is gone or paused has no changes, so that is no failure.
     fn note_failure(&self, node: &NodeHandle, code: ErrorCode) {
-        if code != ErrorCode::KeyspaceNotFound {
+        if code != ErrorCode::KeyspaceNotFound && !node.is_probably_paused(&self.keyspace) {
             node.background_failures().note(BackgroundStep::RedisChanges, Some(&*self.keyspace), None, &code);
         }
     }

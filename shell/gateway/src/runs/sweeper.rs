@@ -6,7 +6,7 @@ use node::{BackgroundStep, GroupStatus, Options};
 use runs::{Counts, Function, Search, SweepCursor};
 use tokio::time::{Instant, sleep};
 use types::{
-    ClusterVersion, ErrorCode, Feature, Problem, Sharding,
+    ClusterVersion, ErrorCode, Feature, Problem, Reason, Sharding,
     contract::{Ack, Read, Replication},
 };
 
@@ -130,14 +130,32 @@ impl Round<'_> {
         NodeStore::new(self.node, self.runs, keyspace, options, Instant::now() + TIME_LIMIT)
     }
 
-    /// Reports a failure, unless a client's change or an election has caused it. The next round tries again.
+    /// Reports a failure. The next round tries again.
     fn noted<T>(&self, result: Result<T, Problem>, keyspace: &str) -> Option<T> {
-        use ErrorCode::{Conflict, KeyspaceNotFound, NotLeader, StreamNotFound};
-        if let Err(Problem { code, .. }) = &result
-            && !matches!(code, Conflict | KeyspaceNotFound | NotLeader | StreamNotFound)
+        if let Err(problem) = &result
+            && is_failure(problem)
         {
-            self.node.background_failures().note(BackgroundStep::Runs, Some(keyspace), None, code);
+            self.node.background_failures().note(BackgroundStep::Runs, Some(keyspace), None, &problem.code);
         }
         result.ok()
+    }
+}
+
+/// Whether an error has another cause than a client's change, an election or a reshard.
+fn is_failure(problem: &Problem) -> bool {
+    use ErrorCode::{Conflict, KeyspaceNotFound, NotLeader, StreamNotFound};
+    !matches!(problem.code, Conflict | KeyspaceNotFound | NotLeader | StreamNotFound)
+        && problem.reason != Reason::Reshard
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_paused_keyspace_is_no_failure() {
+        let refusal = Problem::not_applied(ErrorCode::Unavailable, types::phrases::PAUSED, "retry");
+        assert!(is_failure(&refusal));
+        assert!(!is_failure(&refusal.because(Reason::Reshard)));
     }
 }

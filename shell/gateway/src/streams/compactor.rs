@@ -10,7 +10,7 @@ use stream::{
     consume::Streams,
 };
 use tokio::time::sleep;
-use types::{ErrorCode, GroupId, Problem};
+use types::{ErrorCode, GroupId, Problem, Reason};
 
 use super::{FetchBudget, NodeStreams, StreamMetrics, led};
 use crate::NodeHandle;
@@ -128,7 +128,8 @@ impl Round<'_> {
     }
 }
 
-/// Whether retention, a client's change or an election overtook the compaction, or the upgrade is not finalized.
+/// Whether retention, a client's change, an election or a reshard overtook the compaction, or the upgrade is not
+/// finalized.
 fn is_overtaken(problem: &Problem) -> bool {
     matches!(
         problem.code,
@@ -137,5 +138,6 @@ fn is_overtaken(problem: &Problem) -> bool {
             | ErrorCode::StreamNotFound
             | ErrorCode::KeyspaceNotFound
             | ErrorCode::UnsupportedVersion
-    ) || *problem == Problem::from(Refusal::OtherShard)
+    ) || problem.reason == Reason::Reshard
+        || *problem == Problem::from(Refusal::OtherShard)
 }
