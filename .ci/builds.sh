@@ -59,9 +59,9 @@ step_release() {
 step programs computes 60 "the checker, etcd-diff, and the examples of the Rust client"
 step_programs() {
     local program
-    build --bin check --bin etcd-diff --example={driver,recipes,steady_load,table_worker,traced}
+    build --bin check --bin etcd-diff --example={driver,recipes,runs_load,steady_load,table_worker,traced}
     # Tests look for these programs beside the binary.
-    for program in check etcd-diff examples/{driver,recipes,steady_load,table_worker,traced}; do
+    for program in check etcd-diff examples/{driver,recipes,runs_load,steady_load,table_worker,traced}; do
         keep "target/debug/$program" "release/${program#*/}"
     done
 }

@@ -123,10 +123,11 @@ step_steady_state() {
 }
 
 step runs_bench works 15 "the loads of durable functions have right results in Quorate and its peers, at a small size" \
-    release python-client typescript-client go-client /usr/lib/postgresql
+    release programs python-client typescript-client go-client /usr/lib/postgresql
 step_runs_bench() {
     "$venv/python3" benches/runs/runs.py "$quorate" --loads writes children --rounds 1 --runs 40 --children 20 \
-        --callers 4 --systems quorate-{python,typescript,go} dbos dbos-queue restate
+        --callers 4 --rust "${quorate%/*}/runs_load" \
+        --systems quorate-{python,typescript,go,rust} dbos dbos-queue restate
     "$venv/python3" benches/runs/sleeping.py "$quorate" --runs 2000 --idle-s 1
 }
 

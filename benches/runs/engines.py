@@ -77,12 +77,6 @@ def go(folder: str) -> list[str]:
     return [f"{folder}/with_go"]
 
 
-def rust(program: Path, _folder: str) -> list[str]:
-    if not program.exists():
-        raise harness.NotRun(f"{program} is missing: run `cargo build --release -p bench --example runs_load`")
-    return [str(program)]
-
-
 @contextlib.contextmanager
 def quorate(binary: str, application: Callable[[str], list[str]], folder: str) -> Iterator[Started]:
     command = application(folder)
@@ -198,12 +192,12 @@ def restate(nodes: int, folder: str) -> Iterator[Started]:
         yield Started(Meter(pids), [*command, admins[0], ingresses[0]])
 
 
-def engines_of(binary: str, rust_program: Path) -> dict[str, Engine]:
+def engines_of(binary: str, rust: str) -> dict[str, Engine]:
     return {
         "quorate-python": partial(quorate, binary, lambda _: [sys.executable, str(HERE / "with_quorate.py")]),
         "quorate-typescript": partial(quorate, binary, typescript),
         "quorate-go": partial(quorate, binary, go),
-        "quorate-rust": partial(quorate, binary, partial(rust, rust_program)),
+        "quorate-rust": partial(quorate, binary, lambda _: [rust]),
         "dbos": partial(dbos, "direct"),
         "dbos-queue": partial(dbos, "queue"),
         "restate": partial(restate, 1),

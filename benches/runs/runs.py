@@ -25,7 +25,7 @@ from stages import Profiler, report
 import engines
 import harness
 
-RUST = ROOT / "target/release/examples/runs_load"
+RUST = f"{ROOT}/target/release/examples/runs_load"
 STEPS = 3
 # The share of a load that runs before the measurement, so that connections are open and code is compiled.
 WARM_UP = 0.1
@@ -105,7 +105,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--callers", type=int, default=engines.CALLERS_MAX, help="at most the default [%(default)s]")
     parser.add_argument("--children", type=int, default=1000, help="[%(default)s]")
     parser.add_argument("--folder", help="on the disk to measure [the temporary folder]")
-    parser.add_argument("--rust", type=Path, default=RUST, help="the application in Rust [%(default)s]")
+    parser.add_argument("--rust", type=os.path.abspath, default=RUST, help="the application in Rust [%(default)s]")
     parser.add_argument("--stages", action="store_true", help="profile the nodes of Quorate with perf")
     given = parser.parse_args()
     if min(given.runs, given.callers, given.rounds) < 1 or given.callers > engines.CALLERS_MAX or given.children < 10:
@@ -115,6 +115,8 @@ def arguments() -> argparse.Namespace:
 
 def main() -> None:
     given = arguments()
+    if "quorate-rust" in given.systems and not os.path.exists(given.rust):
+        raise harness.NotRun(f"{given.rust} is missing: run `cargo build --release -p bench --example runs_load`")
     known = loads_of(given.runs, given.callers, given.children)
     loads = {name: known[name] for name in given.loads}
     results = alternate(given.systems, given.rounds, lambda system: measure_all(system, loads, given))

@@ -1,9 +1,9 @@
 //! The functions of `runs.py` with Quorate's Rust client. Arguments: the endpoints, and the most callers.
 
-use std::{env, future, io};
+use std::{env, future, io, time::Duration};
 
 use quorate::{
-    Client, Keyspace,
+    Client, Keyspace, Settings,
     runs::{NewRun, Run, RunError},
 };
 
@@ -97,7 +97,9 @@ async fn answer(keyspace: &Keyspace, line: &str) -> Outcome<Vec<u64>> {
 async fn main() -> Outcome<()> {
     let endpoints = env::args().nth(1).ok_or("the endpoints are missing")?;
     let concurrency: usize = env::args().nth(2).ok_or("the number of callers is missing")?.parse()?;
-    let keyspace = Client::new(endpoints.split(','))?.keyspace("default");
+    let mut settings = Settings::default();
+    settings.deadline = Duration::from_secs(120);
+    let keyspace = Client::with(endpoints.split(','), settings)?.keyspace("default");
     work(&keyspace, "one", concurrency, one);
     work(&keyspace, "three", concurrency, three);
     work(&keyspace, "writes", concurrency, writes);
