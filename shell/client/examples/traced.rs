@@ -1,6 +1,6 @@
 //! A producer and a worker with OpenTelemetry. `verify/process/http_api/workers/traces/traces.py` describes them.
 
-use std::{collections::HashMap, env, error::Error, time::Duration};
+use std::{collections::HashMap, env, error::Error, future, time::Duration};
 
 use opentelemetry::{
     global,
@@ -15,6 +15,7 @@ use opentelemetry_sdk::{
 use quorate::{
     Client,
     jobs::Job,
+    runs::{NewRun, Run, RunError},
     streams::{IfWaiting, NewRecord},
     txn,
 };
@@ -63,6 +64,10 @@ async fn handle(job: Job) -> Result<(), Failure> {
     Ok(())
 }
 
+async fn pack(run: Run, number: u64) -> Result<u64, RunError> {
+    run.step("pack", move |_| future::ready(Ok(number + 1))).await
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -70,7 +75,8 @@ async fn main() -> Result<(), Failure> {
     let provider = SdkTracerProvider::builder().with_batch_exporter(Printer).build();
     global::set_tracer_provider(provider.clone());
     let shop = Client::from_env()?.keyspace("default");
-    let stream = shop.stream(name);
+    let (stream, order) = (shop.stream(name), shop.function("order"));
+    let run = NewRun::new("17", 1)?;
     let under_keys = async || {
         stream.append(NewRecord::new("own key")).idempotency_key(name.as_str()).await?;
         stream.append(NewRecord::new("automatic key")).idempotency_key(key.as_str()).await
@@ -84,6 +90,7 @@ async fn main() -> Result<(), Failure> {
         shop.transact([], [txn::append(name, NewRecord::new("transaction"))], []).await?;
         let delayed = NewRecord::new("delayed").delay(Duration::from_secs(3_600));
         stream.put_delayed("later", delayed, IfWaiting::Replace).await?;
+        order.start(run).await?;
         under_keys().await
     };
     producing.with_context(checkout.clone()).await?;
@@ -91,5 +98,6 @@ async fn main() -> Result<(), Failure> {
     under_keys().await?;
 
     shop.group("workers").worker([name]).until_idle().run_until_signal(handle).await?;
+    order.worker().until_idle().run_until_signal(order.handler(pack)).await?;
     Ok(provider.shutdown()?)
 }

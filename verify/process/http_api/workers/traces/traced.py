@@ -16,6 +16,7 @@ provider.add_span_processor(SimpleSpanProcessor(spans))
 trace.set_tracer_provider(provider)
 shop = Client().keyspace()
 stream = shop.stream(NAME)
+order = shop.function("order")(lambda run, number: run.step("pack", lambda _: number + 1))
 
 
 def append_under_keys() -> None:
@@ -34,9 +35,11 @@ with provider.get_tracer("shop").start_as_current_span("checkout", caller):
     stream.append("append")
     shop.transact(then=[txn.append(NAME, "transaction")])
     stream.put_delayed("later", NewRecord("delayed", delay_s=3600))
+    order.start("17", 1)
     append_under_keys()
 append_under_keys()
 shop.group("workers").worker(NAME).run(handle, until_idle=True)
+order.worker().run_until_idle()
 
 for span in spans.get_finished_spans():
     own, parent = span.context, f"{span.parent.span_id:016x}" if span.parent else ""

@@ -7,7 +7,8 @@ A language's program gets a stream and an automatic idempotency key. In the span
 in the variables TRACEPARENT and TRACESTATE, it appends a record,
 appends one in a transaction, and delays one under the name `later`. It also appends a record under a key of its own and
 one under the given key, and repeats these two outside the span. Its worker then fails the job of its own key, and
-finishes the others with a write. At its end, it prints each of its spans as the JSON form of `Span`.
+finishes the others with a write. In `checkout`, it also starts a run of the function `order`, whose worker comes last
+and runs the step `pack`. At its end, the program prints each of its spans as the JSON form of `Span`.
 """
 
 import argparse
@@ -88,7 +89,9 @@ def check(
         environment |= {"TRACEPARENT": f"00-{'12' * 16}-{'34' * 8}-01", "TRACESTATE": ",".join(STATE)}
         ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
         assert ran.returncode == 0, ran.stderr
-        checkout, *attempts = (Span(*json.loads(line)) for line in ran.stdout.splitlines())
+        checkout, *attempts, step, wakeup = (Span(*json.loads(line)) for line in ran.stdout.splitlines())
+        assert (step.name, step.trace, step.parent) == ("step pack", checkout.trace, wakeup.id), ran.stdout
+        assert (wakeup.name, wakeup.trace, wakeup.parent) == ("process _runs.order", *checkout[1:3]), ran.stdout
         assert [span.name for span in (checkout, *attempts)] == ["checkout", *["process jobs"] * 4], ran.stdout
         appended, transacted, own_key, automatic_key = attempts
         producers = [(appended, checkout[1:3]), (transacted, checkout[1:3]), (automatic_key, EARLIER)]
@@ -110,7 +113,7 @@ def check(
         wait_until(
             "the nodes export the writes of the producer and the handlers", lambda: expected <= parents_at_nodes()
         )
-    return "the producer, its appends, the handlers and their writes are one trace"
+    return "the producer, its appends, the handlers, their writes and the step of a run are one trace"
 
 
 if __name__ == "__main__":

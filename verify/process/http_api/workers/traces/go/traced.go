@@ -26,6 +26,10 @@ func must[T any](value T, err error) T {
 
 func record(value string) quorate.NewRecord { return quorate.NewRecord{Value: []byte(value)} }
 
+func pack(run *quorate.Run, number int) (int, error) {
+	return run.Step("pack", func(context.Context, quorate.Step) (int, error) { return number + 1, nil })
+}
+
 func main() {
 	name, key, background := os.Args[1], quorate.IdempotencyKey(os.Args[2]), context.Background()
 	spans := tracetest.NewSpanRecorder()
@@ -33,7 +37,7 @@ func main() {
 	config := must(quorate.ConfigFromEnv())
 	config.Tracer = quorateotel.Tracer(provider)
 	shop := must(quorate.New(config)).Keyspace("default")
-	stream := shop.Stream(name)
+	stream, order := shop.Stream(name), shop.Function("order")
 
 	caller := propagation.MapCarrier{"traceparent": os.Getenv("TRACEPARENT"), "tracestate": os.Getenv("TRACESTATE")}
 	ctx, checkout := provider.Tracer("shop").Start(propagation.TraceContext{}.Extract(background, caller), "checkout")
@@ -42,6 +46,7 @@ func main() {
 	must(stream.PutDelayed(ctx, "later", record("delayed").WithDelay(time.Hour), quorate.ReplaceWaiting))
 	must(stream.Append(ctx, []quorate.NewRecord{record("own key")}, quorate.IdempotencyKey(name)))
 	must(stream.Append(ctx, []quorate.NewRecord{record("automatic key")}, key))
+	must(order.Start(ctx, quorate.NewRun{ID: "17", Input: 1}))
 	checkout.End()
 	must(stream.Append(background, []quorate.NewRecord{record("own key")}, quorate.IdempotencyKey(name)))
 	must(stream.Append(background, []quorate.NewRecord{record("automatic key")}, key))
@@ -53,6 +58,7 @@ func main() {
 		_, err := job.Finish(ctx, quorate.Txn{Then: []quorate.Op{quorate.OpIncrement(name, 1)}})
 		return err
 	}, quorate.WorkerOptions{UntilIdle: true}))
+	must(0, order.Worker().Run(background, order.Handler(pack), quorate.WorkerOptions{UntilIdle: true}))
 
 	for _, span := range spans.Ended() {
 		links, parent := []string{}, ""

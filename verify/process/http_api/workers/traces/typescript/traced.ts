@@ -13,6 +13,7 @@ openTelemetry.trace.setGlobalTracerProvider(provider);
 openTelemetry.context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
 const shop = clientFromEnv({ openTelemetry }).keyspace();
 const stream = shop.stream(name);
+const order = shop.function('order', (run, number: number) => run.step('pack', () => number + 1));
 
 async function appendUnderKeys(): Promise<void> {
   await stream.append('own key', { idempotencyKey: name });
@@ -26,6 +27,7 @@ await provider.getTracer('shop').startActiveSpan('checkout', {}, caller, async (
   await stream.append('append');
   await shop.transact({ then: [txn.append(name, 'transaction')] });
   await stream.putDelayed('later', { value: 'delayed', delayMs: 3_600_000 });
+  await order.start('17', 1);
   await appendUnderKeys();
   checkout.end();
 });
@@ -34,6 +36,7 @@ await appendUnderKeys();
 const handle = (job: Job) =>
   job.text === 'own key' ? Promise.reject(new Error('a bad job')) : job.finish({ then: [txn.increment(name)] });
 await shop.group('workers').worker(name).run(handle, { untilIdle: true });
+await order.worker().runUntilIdle();
 
 await provider.forceFlush();
 for (const span of spans.getFinishedSpans()) {
