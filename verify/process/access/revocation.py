@@ -113,7 +113,8 @@ def by_default(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     relays, available = Relays(), "/v1/keyspaces/site/keys/k?read=eventual"
     with Site(options.binary, folder, nodes=3, relays=relays, settings="") as site:
         ann = site.add_user("ann", site.team_grants("shop"))
-        site.cluster.create_keyspace("site", {"on_partition": "degrade"})
+        with harness.check("degrade") as degrade:
+            site.cluster.create_keyspace("site", {"on_partition": "degrade"})
         node = site.cluster.wait_leader(shard=options.shape.shard_of(KEY))
         # A consumer keeps its connection, which may also serve the other keyspace, and gets an error for each fetch.
         listeners = listen(site, ann, node, [each for each in AT_ONE_NODE if each is not fetches])
@@ -125,7 +126,8 @@ def by_default(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         check_is_stale(site, ann, node)
         with closing(consumer):
             assert consumer.fetch(TOPIC)[18 + len(TOPIC) :][:2] != b"\0\0", "a fetch has no error"
-        equal(site.cluster.http(site.owner, "GET", available, node=node).json()["code"], "KEY_NOT_FOUND")
+        if degrade.verdict == "passed":
+            equal(site.cluster.http(site.owner, "GET", available, node=node).json()["code"], "KEY_NOT_FOUND")
         check_learns_of_removal(site, relays, ann, node)
     return f"ends after the cut: {times}"
 

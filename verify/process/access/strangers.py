@@ -146,4 +146,6 @@ def leases(options: argparse.Namespace, folder: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    harness.main_of_parts("strangers", __doc__, {"proxy": proxy, "clear-text": clear_text, "leases": leases})
+    parts = {"proxy": proxy, "clear-text": clear_text, "leases": leases}
+    # The part `proxy` is about a cluster that does not enforce users.
+    harness.main_of_parts("strangers", __doc__, parts, small_only=["proxy"])

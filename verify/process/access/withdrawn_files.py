@@ -125,4 +125,6 @@ def certificates(options: argparse.Namespace, folder: str, _dice: Random) -> str
 
 
 if __name__ == "__main__":
-    harness.main_of_parts("withdrawn_files", __doc__, {"secrets": secrets, "certificates": certificates})
+    # Both parts are about clusters without users.
+    parts = {"secrets": secrets, "certificates": certificates}
+    harness.main_of_parts("withdrawn_files", __doc__, parts, small_only=parts)

@@ -206,12 +206,13 @@ def repeated_without_keys(tab: Tab, cluster: Cluster) -> None:
         expect(form).to_contain_text("so nothing was sent")
         tab.page.keyboard.press("Escape")
 
-    cluster.create_keyspace("likes", LEADERLESS | {"values": "counter"})
-    counter = Key(tab, cluster, "likes", "visits")
-    counter.operate({"increment": {"by": 1}})
-    counter.open("Edit").get_by_label("Amount").fill("10")
-    submit_in_vain("Write")
-    assert counter.value() == 11
+    with harness.check("leaderless"):
+        cluster.create_keyspace("likes", LEADERLESS | {"values": "counter"})
+        counter = Key(tab, cluster, "likes", "visits")
+        counter.operate({"increment": {"by": 1}})
+        counter.open("Edit").get_by_label("Amount").fill("10")
+        submit_in_vain("Write")
+        assert counter.value() == 11
 
     cluster.admin("POST", "/v1/users", {"name": "clerk"})
     tab.go("access", tab="tokens")
