@@ -30,6 +30,12 @@ LIFTED = [
         "manual", "docs/reference/http-api.md:119", '"next":null,"position":', "each list shows its position"
     ),
     LiftedRefusal(
+        "manual",
+        "docs/operating/scaling.md:94",
+        "the cluster itself runs its reshards",
+        "a reshard needs the new command line",
+    ),
+    LiftedRefusal(
         "python_tests",
         "tests.test_jobs.test_a_refused_reject_fails_the_attempt",
         "'dead': 1",
