@@ -17,15 +17,17 @@ use types::{
 use super::{Customer, KEYSPACE, request};
 use crate::world::{
     failure::Violation,
-    plan::{MS, SECOND},
+    plan::{MS, PROGRESS_US, SECOND},
 };
 
 /// Time limit of a phase, which may include an election.
 const PHASE_MS: u64 = 4_000;
 /// Interval at which the operator reads the job.
 const ASK_EVERY_US: u64 = 50 * MS;
-/// Time after the faults for which a job may stand still: twice its longest wait, that for Kafka's transactions.
-const STILL_US_MAX: u64 = 20 * SECOND;
+/// Time after the faults for which a job may stand still. It spans an election and the wait for Kafka's transactions.
+const STILL_US_MAX: u64 = 15 * SECOND;
+// The world ends at that limit, and the operator must notice the standstill earlier.
+const _: () = assert!(STILL_US_MAX < PROGRESS_US);
 /// Time after the faults from which the operator cancels a reshard that is only slow, so that the world ends in time.
 const SLOW_US_MAX: u64 = 5 * SECOND;
 
@@ -105,18 +107,21 @@ impl Watch<'_> {
 
     /// Waits until the job has at least this stage. `None` if the operator gives up.
     async fn reach(&mut self, stage: ReshardStage) -> Option<()> {
-        let (client, mut still_us, mut healed_us) = (self.client, 0, 0);
+        let (client, mut moved_us, mut healed_us) = (self.client, self.client.now_us(), 0);
         // A recovery, or a standby side, may need more time than the faults leave.
         let must_continue = client.shop.eras.borrow().is_empty() && !client.plan.has(Feature::Standby);
         while self.job().stage < stage {
             let failed = client.shop.failed_pieces.get();
             client.pause(ASK_EVERY_US).await;
             let has_changed = self.read().await? || client.shop.failed_pieces.get() != failed;
+            if has_changed || client.in_chaos() {
+                moved_us = client.now_us();
+            }
             if client.in_chaos() {
                 continue;
             }
             healed_us += ASK_EVERY_US;
-            still_us = if has_changed { 0 } else { still_us + ASK_EVERY_US };
+            let still_us = client.now_us() - moved_us;
             if still_us >= STILL_US_MAX {
                 let message = format!("nothing has happened for {} s in {:?}", still_us / SECOND, self.job());
                 self.check(!must_continue, Violation::safety("reshards_continue", message));
