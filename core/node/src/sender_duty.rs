@@ -213,7 +213,7 @@ impl SenderDuty {
                 (DataKind::IdempotencyKeys, contents.idempotency_keys),
                 (DataKind::Leases, contents.leases),
                 // Shard 0 has all streams.
-                (DataKind::Streams, if number == 0 { contents.streams.streams } else { 0 }),
+                (DataKind::Streams, if number == 0 { contents.streams } else { 0 }),
                 (DataKind::ProvisionalWrites, contents.provisional_writes),
                 (DataKind::Reservations, contents.reservations),
             ] {

@@ -1,7 +1,7 @@
-//! The [senders](Sender) of live reshards on this node, between the requests that work with them.
+//! The [senders](Sender) of reshards on this node, between the pieces of their work.
 //!
-//! A request borrows a sender, works on another thread, and returns it. The node takes each view together with the store's
-//! notes, and gives both to the sender at once, so a lost request loses neither. A sender ends with its successor.
+//! A piece borrows a sender, works on another thread, and returns it. The node takes each view together with the store's
+//! notes, and gives both to the sender at once, so a failed piece loses neither. A sender ends with its successor.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,6 @@ use keyspace::{
     restore::FreezeRow,
 };
 use storage::{ReadRows, Store, StoreError};
-use stream::passes::StreamTotals;
 use types::{ErrorCode, GroupId, Now, Problem, shard::successor_name};
 
 use crate::{
@@ -60,8 +59,8 @@ pub struct ShardContents {
     pub idempotency_keys: u64,
     /// The leases whose home is this shard.
     pub leases: u64,
-    /// The streams, and their clients.
-    pub streams: StreamTotals,
+    /// The streams.
+    pub streams: u64,
     /// The outcomes of provisional writes, and this node's writes without an outcome.
     pub provisional_writes: u64,
     /// The reservations.
@@ -87,7 +86,7 @@ impl ShardContents {
             keys: store.state(group).keys,
             idempotency_keys: Summary::of(store, group)?.keys(),
             leases: lease::count(store, group)?,
-            streams: stream::passes::totals(store, group)?,
+            streams: stream::passes::stream_count(store, group)?,
             provisional_writes: totals.decisions.min(provisional::OUTCOMES_MAX).max(totals.differences)
                 + pending,
             reservations: totals.reservations,
@@ -164,10 +163,6 @@ fn not_yet(message: &str) -> Problem {
     Problem::not_applied(ErrorCode::Unavailable, message.to_owned(), "repeat the request at this node")
 }
 
-fn too_early(message: &str) -> Problem {
-    Problem::not_applied(ErrorCode::InvalidArgument, message.to_owned(), "use `quorate keyspace reshard`")
-}
-
 /// The senders of a node, by their old shards. Each has the first group of its successor.
 #[derive(Debug, Default)]
 pub(crate) struct Senders(BTreeMap<GroupId, (GroupId, Shared<Slot>)>);
@@ -234,9 +229,11 @@ impl Senders {
             _ if !progress.is_done => {}
             PassGoal::Comparison if !progress.is_compared => loan.sender().begin_comparison(),
             PassGoal::Close if progress.kind == PassKind::Last => loan.sender().begin_close(),
-            PassGoal::Close if !is_last => return Err(too_early("the shard has had no last pass")),
+            PassGoal::Close if !is_last => {
+                return Err(failure(&PassError::Outdated("it has sent no last pass")));
+            }
             PassGoal::Last(_) if !progress.is_compared => {
-                return Err(too_early("the shard has had no comparison"));
+                return Err(failure(&PassError::Outdated("it has made no comparison")));
             }
             PassGoal::CatchUp | PassGoal::Last(_) if !is_last => {
                 if let PassGoal::Last(index) = order.goal {

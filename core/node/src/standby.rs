@@ -68,7 +68,7 @@ impl CutTaker {
     /// Starts the cuts that are due.
     pub fn begin_cuts(&mut self, now: Now, directory: &Directory, tasks: &mut Tasks) {
         let is_due = now.mono_ms >= self.next_ms;
-        // The pause of a live reshard lasts until its new shards have their first cut.
+        // The pause of a reshard lasts until its new shards have their first cut.
         let is_awaited = |name: &str, own: &Keyspace| {
             own.lineage.is_some_and(|lineage| lineage.is_live && !lineage.is_copying)
                 && split_successor(name).is_some()

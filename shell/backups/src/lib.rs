@@ -1,5 +1,5 @@
 //! A node's part in backups: it exports a shard as the sections of a backup file, and restores such sections. It
-//! also sends the passes of a live reshard.
+//! also sends the passes of a reshard.
 //!
 //! The crate reaches the node and the time only through [`NodeCalls`], so the server and the simulator run the same code.
 //! The entry points return boxed futures, so their code is compiled here and not in the callers.

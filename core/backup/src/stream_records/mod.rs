@@ -46,9 +46,6 @@ pub struct StreamRecord {
     /// The contract, as JSON.
     #[prost(string, tag = "4")]
     pub contract: String,
-    /// Only with other shards: whether the ID stays, provided that this is a reshard and the shard has never had a stream.
-    #[prost(bool, tag = "5")]
-    pub keeps_id: bool,
 }
 
 /// A partition. An empty partition has a record too.
@@ -76,7 +73,7 @@ pub struct PartitionRecord {
     #[prost(message, repeated, tag = "7")]
     pub open: Vec<OpenTransaction>,
     /// The offsets that recoveries have skipped, in order. A reader may ignore them, since a restore fences all
-    /// deliveries. A reshard needs them.
+    /// deliveries.
     #[prost(message, repeated, tag = "8")]
     pub gaps: Vec<GapRecord>,
 }

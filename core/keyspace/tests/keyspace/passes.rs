@@ -1,4 +1,4 @@
-//! The work of a live reshard's passes.
+//! The work of a reshard's passes.
 
 use std::sync::Arc;
 

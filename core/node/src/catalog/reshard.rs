@@ -214,7 +214,7 @@ fn shard_size(store: &Store, group: GroupId) -> Result<ShardSize, StoreError> {
         idempotency_keys: contents.idempotency_keys,
         chosen_idempotency_keys: Summary::of(store, group)?.chosen_keys(),
         leases: contents.leases,
-        streams: contents.streams.streams,
+        streams: contents.streams,
         provisional_writes: contents.provisional_writes,
         reservations: contents.reservations,
     })

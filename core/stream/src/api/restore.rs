@@ -48,6 +48,7 @@ pub enum RestoreStep {
     /// `Unfinished`.
     Finish,
     /// Like `Stream` without `replaces`. The stream keeps its ID if the shard has never had a visible stream.
+    /// Only the logs of releases up to 0.7.0 have this step.
     KeptStream(Box<Stream>),
     /// Sets the defaults of topics, unless the keyspace has its own.
     Defaults(TopicDefaults),
@@ -142,19 +143,12 @@ fn all<M: Message + Default>(section: &Section) -> Result<Vec<M>, Refusal> {
 }
 
 fn stream_step(record: StreamRecord) -> Result<RestoreStep, Refusal> {
-    let (keeps_id, stream) = (record.keeps_id, Box::new(Stream::of_record(record)?));
-    Ok(if keeps_id {
-        RestoreStep::KeptStream(stream)
-    } else {
-        RestoreStep::Stream { stream, replaces: false }
-    })
+    Ok(RestoreStep::Stream { stream: Box::new(Stream::of_record(record)?), replaces: false })
 }
 
 impl Stream {
     /// The stream in a backup's record.
-    pub fn of_record(
-        StreamRecord { name, id, version, contract, .. }: StreamRecord,
-    ) -> Result<Stream, Refusal> {
+    pub fn of_record(StreamRecord { name, id, version, contract }: StreamRecord) -> Result<Stream, Refusal> {
         let contract = serde_json::from_str(&contract)
             .map_err(|error| Refusal::Inconsistent(format!("a stream's contract is invalid: {error}")))?;
         Ok(Stream { name, id, version, contract })
@@ -163,13 +157,7 @@ impl Stream {
     /// The stream's record in a backup.
     pub fn record(&self) -> StreamRecord {
         let contract = serde_json::to_string(&self.contract).expect("a contract has a JSON form");
-        StreamRecord {
-            name: self.name.clone(),
-            id: self.id,
-            version: self.version,
-            contract,
-            keeps_id: false,
-        }
+        StreamRecord { name: self.name.clone(), id: self.id, version: self.version, contract }
     }
 }
 

@@ -116,17 +116,17 @@ pub fn address_of(client: &Client, node: &Node) -> Option<Endpoint> {
 }
 
 /// The sections of a response.
-pub struct SectionStream {
+struct SectionStream {
     body: Incoming,
     sections: Sections,
 }
 
 impl SectionStream {
-    pub fn of(body: Incoming) -> SectionStream {
+    fn of(body: Incoming) -> SectionStream {
         SectionStream { body, sections: Sections::of_part() }
     }
 
-    pub async fn take(&mut self) -> Result<Option<LocatedSection>, AttemptError> {
+    async fn take(&mut self) -> Result<Option<LocatedSection>, AttemptError> {
         loop {
             if let Some(found) = self.sections.take().map_err(|damage| lost(damage.to_string()))? {
                 return Ok(Some(found));
@@ -160,19 +160,19 @@ pub async fn read_all(response: Result<Incoming, AttemptError>) -> Result<Vec<Se
 }
 
 /// The attempts of one request, which go to each node in turn.
-pub struct Attempts {
+struct Attempts {
     /// Time of the first failure. The first attempt may have run for hours.
     failing_since: Option<Instant>,
     failed: usize,
 }
 
 impl Attempts {
-    pub fn new() -> Attempts {
+    fn new() -> Attempts {
         Attempts { failing_since: None, failed: 0 }
     }
 
     /// Counts a failure of the first endpoint, and moves that endpoint to the end. Fails if no further attempt follows.
-    pub async fn fail(&mut self, endpoints: &mut [Endpoint], error: AttemptError) -> Result<(), Failure> {
+    async fn fail(&mut self, endpoints: &mut [Endpoint], error: AttemptError) -> Result<(), Failure> {
         self.failed += 1;
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let is_late = self.failed >= endpoints.len() && since.elapsed() > PATIENCE;

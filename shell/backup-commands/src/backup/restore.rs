@@ -43,15 +43,15 @@ struct SectionResult {
 }
 
 /// The choices that decide which users a restore sends.
-#[derive(Clone, Copy, Default)]
-pub struct UserRules {
+#[derive(Clone, Copy)]
+struct UserRules {
     is_whole_cluster: bool,
     is_renamed: bool,
     keeps_users: bool,
 }
 
 /// The sections of a backup on their way into the cluster.
-pub struct Transfer<'a> {
+struct Transfer<'a> {
     target: &'a Target,
     chosen: &'a [KeyspaceRestore<'a>],
     users: UserRules,
@@ -297,7 +297,7 @@ fn provisional_notes(
 }
 
 impl<'a> Transfer<'a> {
-    pub fn new(
+    fn new(
         target: &'a Target,
         chosen: &'a [KeyspaceRestore<'a>],
         users: UserRules,
@@ -349,7 +349,7 @@ impl<'a> Transfer<'a> {
     }
 
     /// Restores the only chosen keyspace into other shards.
-    pub async fn send_moved(
+    async fn send_moved(
         &mut self,
         input: &Input,
         moves: &Census,

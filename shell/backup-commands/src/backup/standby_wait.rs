@@ -18,7 +18,7 @@ use tokio::{sync::Mutex, time::sleep};
 
 /// Interval at which a node is asked for an obstacle during the pause.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// Time for which an obstacle must last before the reshard is cancelled. A restart of the standby nodes takes less.
+/// Time for which an obstacle must last before the restore is cancelled. A restart of the standby nodes takes less.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 /// Least limit of a wait without a known obstacle, as behind a link that fails for only some nodes.
 const WAIT_MIN: Duration = Duration::from_secs(5 * 60);
@@ -29,7 +29,7 @@ const WAIT_PER_COPY: u32 = 10;
 #[derive(Clone)]
 pub struct StandbyWait {
     begun: Instant,
-    /// The keyspaces whose reshards were cancelled, each with its obstacle. It is locked during a cancellation.
+    /// The keyspaces whose restores were cancelled, each with its obstacle. It is locked during a cancellation.
     given_up: Arc<Mutex<BTreeMap<String, String>>>,
 }
 
@@ -43,11 +43,11 @@ impl StandbyWait {
         WAIT_MIN.max(WAIT_PER_COPY * self.begun.elapsed())
     }
 
-    /// Cancels a reshard once an obstacle has lasted for [`GIVE_UP_AFTER`].
+    /// Cancels a restore once an obstacle has lasted for [`GIVE_UP_AFTER`].
     pub async fn watch(&self, client: &Client, name: &str, number: u64, is_running: impl Fn() -> bool) {
         let mut since = None;
         while is_running() {
-            // Without a response, the cluster could not cancel the reshard either.
+            // Without a response, the cluster could not cancel the restore either.
             match obstacle(client, name).await.ok().flatten() {
                 Some(obstacle) if since.get_or_insert_with(Instant::now).elapsed() >= GIVE_UP_AFTER => {
                     let mut given_up = self.given_up.lock().await;
@@ -64,7 +64,7 @@ impl StandbyWait {
         }
     }
 
-    /// The keyspaces whose reshards [`StandbyWait::watch`] has cancelled, each with its obstacle.
+    /// The keyspaces whose restores [`StandbyWait::watch`] has cancelled, each with its obstacle.
     pub async fn given_up(&self) -> BTreeMap<String, String> {
         self.given_up.lock().await.clone()
     }

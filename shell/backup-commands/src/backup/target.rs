@@ -48,7 +48,7 @@ pub struct Target {
     replaces_users: bool,
     /// Whether a switch to hidden shards does not wait until the standby nodes have them.
     skips_standby: bool,
-    /// The number of the reshard of each keyspace whose sections go to hidden shards.
+    /// The number of the hidden shards of each keyspace whose sections go to such shards.
     successors: Arc<Mutex<BTreeMap<String, u64>>>,
     standby_wait: StandbyWait,
 }
@@ -167,7 +167,7 @@ impl Target {
         Ok(made?)
     }
 
-    /// Creates hidden shards, which get the keyspace's sections, and its name at the end. Returns the reshard's number.
+    /// Creates hidden shards, which get the keyspace's sections, and its name at the end. Returns their number.
     pub async fn begin_successor(&self, name: &str, contract: &Contract) -> Result<u64, CallError> {
         let number =
             send_for_refusal(|| self.writer.keyspace(name).begin_restore_into_shards(contract)).await?.number;
@@ -210,7 +210,7 @@ impl Target {
                     format!("keyspace {name} serves its old shards again")
                 }
                 Ok(_) => format!(
-                    "this reshard has ended, and `quorate keyspace show {name}` has the number of shards"
+                    "this restore has ended, and `quorate keyspace show {name}` has the number of shards"
                 ),
                 Err(_) => format!(
                     "keyspace {name} may stay paused for a minute, unless you run `quorate keyspace reshard {name} --cancel`"
@@ -221,13 +221,13 @@ impl Target {
         failure
     }
 
-    /// Cancels a reshard once its wait for the standby side is hopeless. The copy or the switch then fails.
+    /// Cancels a restore once its wait for the standby side is hopeless. The copy or the switch then fails.
     async fn watch_standby(self, name: String, number: u64) {
         let is_running = || self.is_running(&name, number);
         self.standby_wait.watch(&self.client, &name, number, is_running).await;
     }
 
-    /// Renews a reshard until this command has switched to its hidden shards, or has abandoned them.
+    /// Renews a restore until this command has switched to its hidden shards, or has abandoned them.
     async fn keep_renewing(self, name: String, number: u64) {
         loop {
             sleep(RENEW_EVERY).await;
@@ -359,7 +359,7 @@ impl Target {
     /// Gives a finished keyspace's name to its hidden shards, if it has any.
     ///
     /// # Errors
-    /// If the reshard has ended, or the cluster does not respond.
+    /// If the restore has ended, or the cluster does not respond.
     pub async fn switch(&self, name: &str, changes: &Changes) -> Result<(), Failure> {
         let Some(number) = self.successors().get(name).copied() else { return Ok(()) };
         // A cluster without standby nodes may run a release that does not know the parameter.

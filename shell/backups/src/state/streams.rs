@@ -55,7 +55,7 @@ pub(crate) async fn restore(target: &Target<'_>, shards: u32, section: Section) 
                 apply(target, RestoreStep::Begin { run, last_id, producer_base, clock_ms }).await??;
             }
             RestoreStep::Blocks(run) => runs.push(run),
-            RestoreStep::Stream { mut stream, .. } | RestoreStep::KeptStream(mut stream) => {
+            RestoreStep::Stream { mut stream, .. } => {
                 // The order matters only where shard 0 assigns the IDs.
                 if target.shard > 0 {
                     unordered.push(stream);

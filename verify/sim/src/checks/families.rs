@@ -57,7 +57,7 @@ families! {
         /// token or term repeats. A frozen shard serves nothing, and a switch and its cancellation never both succeed
         /// (`clients/shared`).
         reshards_lose_nothing | frozen_shards_are_closed,
-        /// No comparison of a live reshard finds a difference, and no switch precedes the last passes.
+        /// No comparison of a reshard finds a difference, and no switch precedes the last passes.
         reshard_copies_match,
         /// Once the faults have ended, a reshard does not stand still, whichever node leads the meta group.
         reshards_continue,

@@ -203,7 +203,6 @@ impl Census {
     pub fn shards(&self) -> Vec<ShardContent> {
         // The numbers of restored collections must be below the shard's revision.
         let revision = self.revision.max(self.collections.entries());
-        types::planted!(let revision = if types::Planted::TokenFalls.is_planted() { 0 } else { revision });
         let empty = ShardContent { revision, once: self.records, ..ShardContent::default() };
         let totals = (0..).zip(&self.totals);
         let mut shards = Vec::from_iter(totals.map(|(shard, &(keys, bytes))| ShardContent {
@@ -229,7 +228,6 @@ impl Census {
     pub fn first_sections(&self) -> Vec<RoutedSection> {
         let mut out = SectionSorter::default();
         let lease_floor = self.leases.floor;
-        types::planted!(let lease_floor = if types::Planted::RestoredLeaseIdReused.is_planted() { 0 } else { lease_floor });
         for ShardContent { shard, revision, .. } in self.shards() {
             out.push(shard, Kind::Shard, &Shard { shard, revision, lease_floor, ..Shard::default() });
         }

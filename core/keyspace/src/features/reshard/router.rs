@@ -93,7 +93,6 @@ impl<'a> Router<'a> {
         }
         let record = IdempotencyRecord { age_ms: self.census.youngest_ms, ..record };
         let shards = self.census.to.shards;
-        types::planted!(let shards = if types::Planted::RecordInOneShard.is_planted() { 1 } else { shards });
         (0..shards).for_each(|shard| self.out.push(shard, Kind::Once, &record));
     }
 

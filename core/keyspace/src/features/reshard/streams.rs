@@ -105,7 +105,7 @@ impl StreamMoves {
             }
             out.complete.push((shard, Section::of(Kind::StreamCounters, &counters)));
             for stream in &streams {
-                out.push(shard, Kind::Streams, &StreamRecord { keeps_id: true, ..stream.record() });
+                out.push(shard, Kind::Streams, &stream.record());
             }
             out.flush();
             for stream in streams {
@@ -180,9 +180,7 @@ impl<'a> StreamRouter<'a> {
         let mut by_shard =
             BTreeMap::<u32, Vec<SequenceRecord>>::from_iter((self.shard == 0).then(Default::default));
         for sequence in sequences {
-            if let Some(shard) = self.destination(&sequence.stream, sequence.partition)
-                && !types::has_bug!(shard != self.shard && types::Planted::SequencesStayBehind.is_planted())
-            {
+            if let Some(shard) = self.destination(&sequence.stream, sequence.partition) {
                 by_shard.entry(shard).or_default().push(sequence);
             }
         }

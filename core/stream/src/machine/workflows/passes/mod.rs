@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 pub use opening::{ABANDONED_ROWS_MAX, abandon, has_streams, skip_pause};
-pub use source::{KeyRanges, StreamPass, StreamSource, StreamTotals, totals};
+pub use source::{KeyRanges, StreamPass, StreamSource, stream_count};
 pub(in crate::machine) use {opening::open, receiver::receive};
 
 /// A change of a new shard's streams.

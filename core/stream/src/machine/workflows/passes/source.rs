@@ -30,21 +30,9 @@ pub struct StreamPass {
     pub added: KeyRanges,
 }
 
-/// The numbers of a shard's streams, and of their clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StreamTotals {
-    /// In other shards than shard 0, only the spread streams count.
-    pub streams: u64,
-    /// The consumer groups.
-    pub groups: u64,
-    /// Kafka's producers.
-    pub producers: u64,
-}
-
-/// Reads a shard's totals.
-pub fn totals(rows: &dyn ReadRows, group: GroupId) -> Read<StreamTotals> {
-    let head = Head::read(&Rows::new(rows, group))?;
-    Ok(StreamTotals { streams: head.streams, groups: head.groups, producers: head.producers })
+/// The number of a shard's streams. In other shards than shard 0, only the spread streams count.
+pub fn stream_count(rows: &dyn ReadRows, group: GroupId) -> Read<u64> {
+    Ok(Head::read(&Rows::new(rows, group))?.streams)
 }
 
 /// A stream that a view has shown. It stays known after its deletion, since its rows disappear only later.
