@@ -94,7 +94,7 @@ class Prometheus:
 
 
 def prepare(cluster: Cluster, issuer: ScriptedIssuer) -> None:
-    """Creates a keyspace of each kind, an issuer, a reservation, a delayed record, a function, and two late groups."""
+    """Creates a keyspace of each kind, an issuer, a reservation, a delayed record, a run, and two late groups."""
     for node in range(NODES):
         for name, contract in CONTRACTS.items():
             cluster.admin("PUT", f"{SPACES}/{name}", contract, node)
@@ -108,10 +108,11 @@ def prepare(cluster: Cluster, issuer: ScriptedIssuer) -> None:
         "stream put orders first",
         "stream put orders later --delay-ms 1h",
         "stream read orders --group billing",
+        "runs start order 17",
+        "runs cancel order 17",
     ):
         programs.prepare([cluster.binary, *line.split(), *connection, "--timeout-ms", "20s"])
     cluster.admin("POST", f"{SPACES}/default/groups/packers/work", {"streams": ["orders"], "max": 1})
-    cluster.admin("PUT", f"{SPACES}/default/functions/order")
 
 
 def send_load(cluster: Cluster, dice: Random) -> None:
@@ -159,12 +160,15 @@ def dashboard_faults(prometheus: Prometheus, dashboard: Any) -> Iterator[str]:
 
 
 def rule_faults(prometheus: Prometheus) -> Iterator[str]:
-    """Each rule must evaluate, and its metrics must exist with the labels that its summary uses."""
+    """Each rule must evaluate, and its metrics must exist with the labels that its summary uses. A metric after
+    `and on` gives the alert no label, and needs those of the match.
+    """
     for rule in prometheus.rules():
         if rule["health"] != "ok":
             yield f"{rule['name']} does not evaluate: {rule.get('lastError')}"
-        wanted = set(re.findall(r"\$labels\.(\w+)", rule["annotations"]["summary"]))
-        for metric in re.findall(r"\b(?:quorate_\w+|up)\b", rule["query"]):
+        shown = set(re.findall(r"\$labels\.(\w+)", rule["annotations"]["summary"]))
+        for matched, metric in re.findall(r"(?:\band on ?\((.*?)\).*?)?\b(quorate_\w+|up)\b", rule["query"]):
+            wanted = set(matched.split(", ")) if matched else shown
             if not any(wanted <= labels.keys() for labels, _ in prometheus.series(metric)):
                 yield f"{rule['name']}: no node has {metric} with the labels {wanted}"
 
