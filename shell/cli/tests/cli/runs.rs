@@ -1,12 +1,18 @@
 //! `quorate runs`, beside a worker of the Rust client.
 
-use std::future::{pending, ready};
+use std::{
+    ffi::OsStr,
+    fs,
+    future::{pending, ready},
+    os::unix::ffi::OsStrExt,
+};
 
 use quorate::{
     Client,
     runs::{Run, RunError},
 };
 use serde_json::json;
+use types::limits::RUN_KEY_PREFIX;
 
 use crate::cluster::Cluster;
 
@@ -68,4 +74,34 @@ async fn runs_are_started_followed_and_mended() {
     for verb in ["show", "result", "cancel", "resume", "delete"] {
         cluster.run(3, &format!("runs {verb} order 17")).await;
     }
+}
+
+#[tokio::test]
+async fn exports_imports_lists_and_deletions_neither_show_nor_change_a_run() {
+    let (cluster, etcd) = Cluster::single(1);
+    cluster.run(0, "put price public").await;
+    cluster.run(0, r#"runs start order 17 --input "concealed""#).await;
+    let before = cluster.json(0, "runs show order 17").await;
+    assert!(before["input"].to_string().contains("concealed"), "{before}");
+
+    cluster.run(0, "export tree").await;
+    let files = fs::read_dir(cluster.path("tree")).unwrap().map(|entry| entry.unwrap().file_name());
+    assert_eq!(Vec::from_iter(files), ["price"]);
+    cluster.run(0, &format!("export --etcd-snapshot s.db --etcd-endpoints {etcd}")).await;
+    let snapshot = String::from_utf8_lossy(&fs::read(cluster.path("s.db")).unwrap()).into_owned();
+    assert!(snapshot.contains("public") && !snapshot.contains("concealed"));
+
+    cluster.run(0, "import tree").await;
+    cluster.run(0, "import tree --prefix _runs/").await;
+    let among_runs = cluster.path("other").join(OsStr::from_bytes(&RUN_KEY_PREFIX));
+    fs::create_dir(cluster.path("other")).unwrap();
+    fs::write(among_runs, "value").unwrap();
+    assert_ne!(cluster.output("import other").await.0, Some(0));
+    assert_eq!(cluster.run(0, "list").await, "_runs/price\nprice\n");
+
+    assert_eq!(cluster.json(0, "delete --prefix _runs --yes").await["deleted"], 1);
+    assert_eq!(cluster.json(0, "delete --prefix --percent %FF --yes").await["deleted"], 0);
+    let after = cluster.json(0, "runs show order 17").await;
+    assert_eq!((&after["run"], &after["input"]), (&before["run"], &before["input"]));
+    assert_eq!(cluster.json(0, "runs list order").await["runs"][0]["id"], "17");
 }
