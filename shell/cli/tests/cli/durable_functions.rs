@@ -6,8 +6,9 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::{join, join_all};
 use quorate::{
-    Error, Keyspace,
+    Client, Error, Keyspace, Settings,
     jobs::Job,
     runs::{Function, NewRun, ResultError, Run, RunError, RunState},
     testing::Server,
@@ -45,6 +46,7 @@ async fn runs_continue_and_repeat_no_recorded_step() {
         a_refused_child_hides_neither_the_error_nor_an_undo(&server, &shop).await;
         a_stale_job_fails_its_step(&server, &shop).await;
         a_cancellation_reaches_a_running_step(&shop).await;
+        waits_for_results_starve_no_worker(&server, &shop).await;
     };
     tokio::time::timeout(PATIENCE, all).await.expect("the test ends in time");
 }
@@ -287,7 +289,29 @@ async fn a_cancellation_reaches_a_running_step(shop: &Keyspace) {
         renders.cancel("1").await.unwrap();
         renders.result::<()>("1").await
     };
-    let working = renders.worker().until_idle().run(handler, pending::<()>());
+    // The first renewal of this lease comes after the test's time limit, so it cannot bring the cancellation.
+    let working = renders.worker().lease(4 * PATIENCE).until_idle().run(handler, pending::<()>());
     let (worked, result): (Result<(), Error>, _) = tokio::join!(working, cancel);
     assert!(worked.is_ok() && matches!(result, Err(ResultError::Cancelled(_))), "{worked:?}, {result:?}");
+}
+
+async fn waits_for_results_starve_no_worker(server: &Server, shop: &Keyspace) {
+    async fn echo(_: Run, id: String) -> Result<String, RunError> {
+        Ok(id)
+    }
+    let (ids, mut settings) = (["a", "b", "c", "d"], Settings::default());
+    (settings.bulkhead.max, settings.bulkhead.waiting_max) = (4, 0);
+    let client = Client::with([server.endpoint()], settings).unwrap();
+    let echoes = client.keyspace(shop.name()).function("echo");
+    for id in ids {
+        start(&echoes, id, id).await;
+    }
+    let waits = join_all(ids.map(|id| echoes.result::<String>(id)));
+    let working = async {
+        assert!(echoes.results(&["a"], Duration::ZERO).await.is_err(), "the waits fill their bulkhead");
+        echoes.worker().until_idle().run(echoes.handler(echo), pending::<()>()).await.unwrap();
+    };
+    let (results, ()) = join(waits, working).await;
+    assert_eq!(Vec::from_iter(results.into_iter().map(Result::unwrap)), ids);
+    assert_eq!(client.counters().crowded_out, 1);
 }

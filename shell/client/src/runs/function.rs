@@ -106,6 +106,8 @@ impl Function {
     }
 
     /// Waits for the end of a run, and returns its result. The wait is safe to cancel, for example with a timeout.
+    /// Each wait takes a connection, and counts toward the limit of 1,024 polls, so await many runs with
+    /// [`Function::results`]. Workers have limits of their own.
     ///
     /// # Errors
     /// If the run has failed, was cancelled or does not exist, or if the cluster does not respond.
