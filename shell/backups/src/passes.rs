@@ -11,7 +11,7 @@ use node::{Op, Options, ReplyBody, Request, senders::SenderLoan};
 use types::{
     Applied, ErrorCode, Problem,
     contract::{Ack, Read},
-    limits::{LEASES_MAX, SHARDS_MAX},
+    limits::{LEASE_KEYS_MAX, LEASES_MAX, SHARDS_MAX},
     shard::client_name,
     unexpected,
 };
@@ -136,6 +136,12 @@ impl PassWork<'_> {
             StepVerdict::TooManyLeases => {
                 let message = format!("new shard {shard} would have more than {LEASES_MAX} leases");
                 return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, "use more shards"));
+            }
+            StepVerdict::TooManyLeaseKeys(id) => {
+                let message =
+                    format!("lease {id} would have more than {LEASE_KEYS_MAX} keys in new shard {shard}");
+                let next_step = "use more shards, move keys to other leases, or pass --drop leases";
+                return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step));
             }
         };
         Err(self.loan.fail(error))

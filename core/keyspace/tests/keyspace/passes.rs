@@ -4,10 +4,15 @@ use std::sync::Arc;
 
 use keyspace::idempotency::{Retention, Summary};
 use keyspace::reshard::DroppedData;
-use keyspace::reshard::passes::{PassChange, PassStep, Sender, SenderSetup, SourceView, StepVerdict};
-use keyspace::{Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, Restore, Terms, apply, entry};
+use keyspace::reshard::passes::{Batch, PassChange, PassStep, Sender, SenderSetup, SourceView, StepVerdict};
+use keyspace::{
+    Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, LeaseCommand, Restore, Terms, apply, entry,
+};
 use storage::{MemFiles, ReadRows, Store, StoreOptions};
-use types::{GroupId, LogPosition, Now, Sharding, limits::SHARDS_MAX};
+use types::{
+    GroupId, LeaseId, LogPosition, Now, Sharding,
+    limits::{LEASE_KEYS_MAX, SHARDS_MAX},
+};
 
 const OLD: GroupId = GroupId(SHARDS_MAX as u64);
 const NEW: GroupId = GroupId(2 * SHARDS_MAX as u64);
@@ -95,4 +100,43 @@ fn a_record_that_all_old_shards_hold_is_sent_about_once() {
 #[test]
 fn a_sender_without_a_witness_sends_all_its_records() {
     assert_eq!(copy(false), u64::from(FROM.shards) * (COPIED + OWN + 1));
+}
+
+#[test]
+fn a_new_shard_reports_a_lease_that_gets_too_many_keys_from_two_old_shards() {
+    const BATCH_KEYS: u64 = 250;
+    let mut store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
+    let id = LeaseId(1);
+    let grant = LeaseCommand::Grant { id: Some(id), ttl_ms: 9_000, beside: Vec::new(), owner: None };
+    let put = Command::Put { key: "k".into(), value: Vec::new(), expect: Expect::Anything, lease: Some(id) };
+    run(&mut store, OLD, &Terms::default(), &Command::Lease(grant));
+    run(&mut store, OLD, &Terms::default(), &put);
+    let setup = SenderSetup { id: 1, dropped: DroppedData::default(), batch_changes: 16 };
+    let view = SourceView::take(&mut store, OLD, NOW, 1).unwrap();
+    let mut sender = Sender::new(setup, view, Sharding::ONE, Sharding::ONE);
+    sender.work(u64::MAX, usize::MAX).unwrap();
+    let (_, first) = sender.batches(1, 1).pop().unwrap();
+    let image = first.changes.iter().find_map(|change| match change {
+        PassChange::Key { image, .. } => image.clone(),
+        _ => None,
+    });
+
+    let terms =
+        Terms { sharding: Some(Sharding::ONE), now: Some(NOW), clock_ms: Some(1), ..Terms::default() };
+    let mut send = |source: u32, number: u64, keys: u64| {
+        let change = |key: u64| PassChange::Key {
+            key: format!("{source}/{number}/k{key}").into(),
+            image: image.clone(),
+        };
+        let batch = Batch { source, sources: 2, number, changes: (0..keys).map(change).collect(), ..first };
+        let command = Command::Restore { shard: 0, restore: Restore::Pass(PassStep::Batch(batch)) };
+        let effect = run(&mut store, NEW, &terms, &command);
+        let Effect::Done { outcome, .. } = &effect else { panic!("{effect:?}") };
+        StepVerdict::of(outcome)
+    };
+    for number in 0..LEASE_KEYS_MAX / BATCH_KEYS {
+        assert_eq!(send(0, number, BATCH_KEYS), StepVerdict::Applied);
+    }
+    assert_eq!(send(1, 0, 1), StepVerdict::TooManyLeaseKeys(id));
+    assert_eq!(send(1, 0, 1), StepVerdict::TooManyLeaseKeys(id), "a repeated batch gets the same verdict");
 }

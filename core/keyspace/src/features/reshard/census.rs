@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use backup::redis_records::{Page, RedisKey};
 use backup::state_records::{ProvisionalEnd, ProvisionalStart};
 use backup::{IdempotencyRecord, Kind, Lease, LeaseTime, Row, Section, Shard, ShardContent, Subject};
-use types::{LeaseId, Sharding, limits::LEASES_MAX};
+use types::{
+    LeaseId, Sharding,
+    limits::{LEASE_KEYS_MAX, LEASES_MAX},
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::index::{CollectionIndex, IndexEntry, IndexStorage};
@@ -189,7 +192,7 @@ impl Census {
         *keys += 1;
         *bytes += (row.key.len() + row.value.len()) as u64 + page_bytes;
         if row.lease != 0 {
-            *self.leases.key_shards.entry(row.lease).or_default() |= 1 << shard;
+            *self.leases.keys.entry((row.lease, shard)).or_default() += 1;
         }
         shard
     }
@@ -197,6 +200,12 @@ impl Census {
     /// The number of the leases that clients have granted, the number of their keys, and the first keys.
     pub fn granted_leases(&self) -> (u64, u64, &[Vec<u8>]) {
         (self.leases.granted.len() as u64, self.leased_keys, &self.first_leased_keys)
+    }
+
+    /// A lease that would have more than [`LEASE_KEYS_MAX`] keys in a new shard, and the number of these keys.
+    pub fn overfull_lease(&self) -> Option<(LeaseId, u64)> {
+        let (&(id, _), &keys) = self.leases.keys.iter().find(|(_, keys)| **keys > LEASE_KEYS_MAX)?;
+        Some((LeaseId(id), keys))
     }
 
     /// The totals of the new shards.

@@ -18,8 +18,8 @@ pub(super) struct LeaseMoves {
     /// The time of day, if known, and the remaining time of each lease that stands for an expiry. Its keys get a
     /// deadline instead.
     pub expiries: BTreeMap<u64, (Option<u64>, u64)>,
-    /// For each lease, one bit for each new shard with its keys.
-    pub key_shards: BTreeMap<u64, u64>,
+    /// The number of keys, for each lease and each new shard that has any.
+    pub keys: BTreeMap<(u64, u32), u64>,
     /// The keys of the places that [`renamed_place`] adds. They replace leftovers of an earlier move.
     pub renamed: BTreeSet<Vec<u8>>,
     /// No old shard has assigned a higher ID.
@@ -49,7 +49,8 @@ impl LeaseMoves {
     pub fn routed(&self, shards: u32) -> impl Iterator<Item = (u32, Lease)> {
         self.granted.iter().flat_map(move |(&id, &(lease, _))| {
             let home = LeaseId(id).shard(shards);
-            let guests = self.key_shards.get(&id).map_or(0, |bits| bits & !(1 << home));
+            let with_keys = self.keys.range((id, 0)..(id, shards)).map(|(&(_, shard), _)| 1_u64 << shard);
+            let guests = with_keys.sum::<u64>() & !(1 << home);
             let others = (0..shards).filter(move |shard| guests & (1 << shard) != 0);
             others.map(move |shard| (shard, lease)).chain([(home, Lease { guests, ..lease })])
         })

@@ -4,7 +4,11 @@ use backup::{Contents, Kind, LocatedSection, ShardContent};
 use backups::plan::with_shards;
 use cli_support::{failure::Failure, provisional::words::counted};
 use keyspace::reshard::{Census, DroppedData, Pass};
-use types::{Contract, contract::KeyHash, limits::LEASES_MAX};
+use types::{
+    Contract,
+    contract::KeyHash,
+    limits::{LEASE_KEYS_MAX, LEASES_MAX},
+};
 
 use super::{
     KeyspaceFilter, Resharding,
@@ -110,6 +114,12 @@ impl<'a> Planner<'a> {
         content.contract = contract;
         if contract.shards == 1 && saved.contract.shards == 1 {
             return Ok(Some(Resharding { content, changes, moves: None }));
+        }
+        if let Some((id, keys)) = census.overfull_lease() {
+            let message = format!(
+                "nothing was changed: lease {id} would have {keys} keys in one shard, more than {LEASE_KEYS_MAX}"
+            );
+            return Err(Failure::error(message).next("use more shards, or pass --drop leases"));
         }
         let dropped = unmovable::check(saved, details, &census, drop)?;
         changes.extend(dropped.iter().map(|data| format!("keyspace {name} is restored without {data}")));

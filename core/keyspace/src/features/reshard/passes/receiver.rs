@@ -3,11 +3,13 @@
 //! From its first batch until it opens, the shard has the mark of a running restore, a row for all old shards, and a
 //! row for each old shard that has sent a batch.
 
+use std::collections::BTreeSet;
+
 use backup::REVISIONS_SKIPPED;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use storage::{ReadRows, StoreError};
 use stream::{Machine, passes::StreamChange};
-use types::limits::{LEASES_MAX, SHARDS_MAX};
+use types::limits::{LEASE_KEYS_MAX, LEASES_MAX, SHARDS_MAX};
 use types::{GroupId, LeaseId, Now, rows::RaftRow};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -33,6 +35,8 @@ pub enum StepVerdict {
     Differs,
     /// The shard has more leases than a shard may have.
     TooManyLeases,
+    /// This lease has more keys in the shard than a lease may have, since several old shards had them.
+    TooManyLeaseKeys(LeaseId),
 }
 
 impl StepVerdict {
@@ -41,7 +45,9 @@ impl StepVerdict {
         match outcome {
             Outcome::Restored { .. } => StepVerdict::Applied,
             Outcome::Conflict { current: 1.., .. } => StepVerdict::Differs,
-            Outcome::Lease(LeaseOutcome::Full { .. }) => StepVerdict::TooManyLeases,
+            Outcome::Lease(LeaseOutcome::Full { id, .. }) => {
+                id.map_or(StepVerdict::TooManyLeases, StepVerdict::TooManyLeaseKeys)
+            }
             _ => StepVerdict::Refused,
         }
     }
@@ -52,6 +58,9 @@ impl StepVerdict {
             StepVerdict::Refused => Outcome::Conflict { revision, current: 0 },
             StepVerdict::Differs => Outcome::Conflict { revision, current: 1 },
             StepVerdict::TooManyLeases => Outcome::Lease(LeaseOutcome::Full { revision, id: None }),
+            StepVerdict::TooManyLeaseKeys(id) => {
+                Outcome::Lease(LeaseOutcome::Full { revision, id: Some(id) })
+            }
         }
     }
 }
@@ -188,12 +197,13 @@ impl Receiver<'_> {
         let mut row = self.source(source)?.filter(is_kept).unwrap_or(first);
         let closes =
             changes.iter().any(|it| matches!(it, PassChange::Place { .. } | PassChange::Close { .. }));
+        let bound = BTreeSet::from_iter(changes.iter().filter_map(PassChange::bound_lease));
         let is_next = number == row.batches && row.stage != SourceStage::Closed;
         // A repeated batch gets its verdict again, but must not overwrite the rows of later batches.
         if row.stage == SourceStage::Differs {
             return Ok(StepVerdict::Differs);
         } else if row.sender == sender && number < row.batches && !has_bug!(LatePassOverwrites) {
-            return self.verdict_on_leases();
+            return self.verdict_on_leases(bound);
         } else if row.sender != sender
             || !(is_next || number < row.batches)
             || ![0, sources].contains(&self.passes.sources)
@@ -212,11 +222,21 @@ impl Receiver<'_> {
         self.apply_changes(&mut row, changes, clock_ms)?;
         self.save(Some(source), &row)?;
         self.save(None, &{ self.passes })?;
-        if row.stage == SourceStage::Differs { Ok(StepVerdict::Differs) } else { self.verdict_on_leases() }
+        if row.stage == SourceStage::Differs {
+            Ok(StepVerdict::Differs)
+        } else {
+            self.verdict_on_leases(bound)
+        }
     }
 
-    /// The verdict on an applied batch.
-    fn verdict_on_leases(&self) -> Result<StepVerdict, StoreError> {
+    /// The verdict on an applied batch that has bound keys to these leases. It changes no row, but the sender stops.
+    fn verdict_on_leases(&self, bound: BTreeSet<LeaseId>) -> Result<StepVerdict, StoreError> {
+        for id in bound {
+            let lease = leases::record(self.records.rows, self.records.group, id)?;
+            if lease.is_some_and(|lease| lease.keys > LEASE_KEYS_MAX) {
+                return Ok(StepVerdict::TooManyLeaseKeys(id));
+            }
+        }
         let is_full = leases::count(self.records.rows, self.records.group)? > LEASES_MAX;
         Ok(if is_full { StepVerdict::TooManyLeases } else { StepVerdict::Applied })
     }

@@ -160,6 +160,16 @@ impl KeyImage {
 }
 
 impl PassChange {
+    /// The lease of the key that the change writes.
+    pub(super) fn bound_lease(&self) -> Option<LeaseId> {
+        match self {
+            PassChange::Key { image: Some(image), .. } | PassChange::Place { image, .. } => {
+                image.lease.map(|(id, _)| id)
+            }
+            _ => None,
+        }
+    }
+
     /// The share in a comparison of the state that the change writes.
     pub(super) fn digest(&self) -> u128 {
         match self {
