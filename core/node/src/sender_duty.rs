@@ -206,6 +206,7 @@ impl SenderDuty {
             report.bytes += progress.bytes;
             report.notes_percent = report.notes_percent.max(contents.notes_percent);
             report.keys += contents.keys;
+            report.chosen_idempotency_keys += contents.chosen_idempotency_keys;
             let checked = contents.received.zip(self.job.settings.idempotency_keys_max);
             let cuts = checked.map(|(received, most)| received.cuts_chosen_keys(most));
             report.cuts_idempotency_keys = report.cuts_idempotency_keys.max(cuts);

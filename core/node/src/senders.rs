@@ -57,6 +57,8 @@ pub struct ShardContents {
     pub keys: u64,
     /// The idempotency records.
     pub idempotency_keys: u64,
+    /// Those of them whose keys the clients have chosen.
+    pub chosen_idempotency_keys: u64,
     /// The leases whose home is this shard.
     pub leases: u64,
     /// The streams.
@@ -82,9 +84,11 @@ impl ShardContents {
         for write in stored_writes(store, group)? {
             pending += u64::from(records.reconciled(write.id.dot.actor)? < write.id.dot.counter);
         }
+        let summary = Summary::of(store, group)?;
         Ok(ShardContents {
             keys: store.state(group).keys,
-            idempotency_keys: Summary::of(store, group)?.keys(),
+            idempotency_keys: summary.keys(),
+            chosen_idempotency_keys: summary.chosen_keys(),
             leases: lease::count(store, group)?,
             streams: stream::passes::stream_count(store, group)?,
             provisional_writes: totals.decisions.min(provisional::OUTCOMES_MAX).max(totals.differences)

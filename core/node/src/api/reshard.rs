@@ -239,6 +239,8 @@ pub struct SenderReport {
     pub keys: u64,
     /// Their other data.
     pub counts: BTreeMap<DataKind, u64>,
+    /// Their idempotency keys that the clients have chosen.
+    pub chosen_idempotency_keys: u64,
     /// Whether a new shard on the node exceeds [`ReshardSettings::idempotency_keys_max`]; `None` without such a shard.
     pub cuts_idempotency_keys: Option<bool>,
     /// The reason why the node cannot continue.

@@ -86,7 +86,7 @@ pub(super) fn after_round(
     for (kind, count) in reports.iter().flat_map(|it| &it.counts) {
         *next.counts.entry(*kind).or_default() += count;
     }
-    check_records(&next, reports)?;
+    check_records(job.settings.idempotency_keys_max, reports)?;
     match job.stage {
         Comparing => return Ok(with_round(next, CatchingUp)),
         LastPass => return Ok(with_round(next, Closing)),
@@ -113,21 +113,23 @@ pub(super) fn after_round(
     })
 }
 
-/// Fails if the old shards' idempotency keys do not fit into one shard. Their sum is only an upper bound, since old
-/// shards may have copies of the same keys. So the new shards decide, if a sender's node has one.
-fn check_records(job: &ReshardJob, reports: &[SenderReport]) -> Result<(), Problem> {
-    let sum = job.counts.get(&DataKind::IdempotencyKeys).copied().unwrap_or(0);
-    let cuts = reports.iter().filter_map(|it| it.cuts_idempotency_keys).max();
-    match job.settings.idempotency_keys_max {
-        Some(most) if sum > most && cuts != Some(false) => Err(Problem::not_applied(
-            ErrorCode::InvalidArgument,
-            format!(
-                "each new shard gets more idempotency keys than limits.idempotency_keys_max, which is {most}"
-            ),
-            "raise the limit, or pass --drop idempotency-keys or --force",
-        )),
-        _ => Ok(()),
-    }
+/// Fails if the old shards' chosen idempotency keys do not fit into one shard. Their sum is only an upper bound, since
+/// old shards may have copies of the same keys. So the new shards decide, if a sender's node has one.
+fn check_records(most: Option<u64>, reports: &[SenderReport]) -> Result<(), Problem> {
+    let sum: u64 = reports.iter().map(|it| it.chosen_idempotency_keys).sum();
+    let Some(most) = most.filter(|most| sum > *most) else { return Ok(()) };
+    let gets = match reports.iter().filter_map(|it| it.cuts_idempotency_keys).max() {
+        Some(false) => return Ok(()),
+        Some(true) => "gets",
+        None => "may get",
+    };
+    Err(Problem::not_applied(
+        ErrorCode::InvalidArgument,
+        format!(
+            "each new shard {gets} more idempotency keys than limits.idempotency_keys_max, which is {most}"
+        ),
+        "raise the limit, or pass --drop idempotency-keys or --force",
+    ))
 }
 
 /// Adapts the pace to a complete pass. Returns `None` if another pass follows, and otherwise whether this one was short.
@@ -202,4 +204,27 @@ pub(super) fn dropped(job: &ReshardJob) -> Vec<String> {
         format!("keyspace {} continues without {}", job.keyspace, counted(*kind, *count))
     })
     .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_new_shard_on_a_sender_only_the_chosen_keys_count() {
+        let check = |chosen_idempotency_keys: u64, cuts_idempotency_keys: Option<bool>| {
+            let counts = [(DataKind::IdempotencyKeys, 1_000)].into();
+            let report = SenderReport {
+                counts,
+                chosen_idempotency_keys,
+                cuts_idempotency_keys,
+                ..SenderReport::default()
+            };
+            check_records(Some(100), &[report.clone(), report])
+        };
+        assert_eq!(check(50, None), Ok(()));
+        assert_eq!(check(51, Some(false)), Ok(()));
+        assert!(check(51, None).unwrap_err().message.starts_with("each new shard may get more"));
+        assert!(check(51, Some(true)).unwrap_err().message.starts_with("each new shard gets more"));
+    }
 }
