@@ -116,6 +116,17 @@ pub struct ReshardFacts {
     pub idempotency_keys_max: Option<u64>,
     /// The reason why the standby side cannot store the new shards, as far as this node knows.
     pub standby_obstacle: Option<String>,
+    /// The cluster without this keyspace's successor.
+    pub totals: ClusterTotals,
+}
+
+/// The numbers that a cluster's limits count. The successors of running reshards and restores count too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterTotals {
+    /// The keyspaces, without the system keyspace.
+    pub keyspaces: usize,
+    /// The shards of all keyspaces.
+    pub shards: u64,
 }
 
 /// The data of a replica.

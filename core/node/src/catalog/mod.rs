@@ -41,8 +41,8 @@ use crate::{
 
 pub use crate::api::{
     catalog::{
-        CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, ReshardFacts, ReshardOp, RunningReshard,
-        ShardSize, TopologyAnswer, TopologyOp,
+        CatalogAnswer, CatalogOp, ClusterTotals, ContractChange, KeyspaceInfo, ReshardFacts, ReshardOp,
+        RunningReshard, ShardSize, TopologyAnswer, TopologyOp,
     },
     reshard::{DataKind, Pace, ReshardJob, ReshardProgress, ReshardSettings, ReshardStage, SenderReport},
 };

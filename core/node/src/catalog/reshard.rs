@@ -6,11 +6,12 @@
 //! The switch and the cancellation both remove that record by a compare-and-set, so only one of them succeeds. The
 //! [cluster](super::reshard_job) runs the phases of a reshard, and a client those of a restore into other shards.
 
-use keyspace::{Outcome, Query, Txn, TxnOutcome, idempotency::Summary, restore::REVISIONS_SKIPPED};
+use keyspace::{Outcome, Query, Txn, TxnOutcome, restore::REVISIONS_SKIPPED};
 use storage::{GroupState, ReadRows, Row, Store, StoreError};
 use types::{
     Applied, Contract, ErrorCode, GroupId, Problem, Replica, SessionToken,
     contract::{OnPartition, Replication, check_name},
+    limits::{GROUPS_MAX, KEYSPACES_MAX},
     shard::successor_name,
 };
 
@@ -27,7 +28,7 @@ use super::{
 use crate::{
     api::{
         Op, Reply,
-        catalog::{CatalogAnswer, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize},
+        catalog::{CatalogAnswer, ClusterTotals, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize},
         reshard::{ReshardJob, ReshardStage},
     },
     directory::{Lineage, TERMS_SKIPPED},
@@ -66,9 +67,12 @@ pub(super) async fn run(
                     .0
                     .filter(|job| group.is_some_and(|it| it <= job.group));
                 let obstacle = standby_copy::obstacle(&view, name, &facts.placer);
+                let totals = view.totals_beside_successor(name);
                 let (name, successor) = (name.to_owned(), view.successor_of(name));
-                let facts =
-                    meta.task.read(move |local| facts_of(local, &name, job, successor, obstacle)).await;
+                let facts = meta
+                    .task
+                    .read(move |local| facts_of(local, &name, job, successor, obstacle, totals))
+                    .await;
                 return Ok(CatalogAnswer::Reshard(Box::new(facts)));
             }
             ReshardOp::Begin(contract) => {
@@ -182,6 +186,7 @@ fn facts_of(
     job: Option<ReshardJob>,
     successor: Option<(KeyspaceInfo, Row)>,
     standby_obstacle: Option<String>,
+    totals: ClusterTotals,
 ) -> ReshardFacts {
     let (store, limits) = (local.store, &local.config.limits);
     let groups = local.directory.get(name).into_iter().flat_map(|keyspace| (0..).zip(keyspace.groups()));
@@ -200,6 +205,7 @@ fn facts_of(
         shards: shards.collect(),
         idempotency_keys_max,
         standby_obstacle,
+        totals,
     }
 }
 
@@ -212,7 +218,7 @@ fn shard_size(store: &Store, group: GroupId) -> Result<ShardSize, StoreError> {
         bytes: bytes + stream_bytes,
         stream_bytes,
         idempotency_keys: contents.idempotency_keys,
-        chosen_idempotency_keys: Summary::of(store, group)?.chosen_keys(),
+        chosen_idempotency_keys: contents.chosen_idempotency_keys,
         leases: contents.leases,
         streams: contents.streams,
         provisional_writes: contents.provisional_writes,
@@ -239,6 +245,7 @@ pub(super) async fn begin(
     if draft.view.successor_of(name).is_some_and(|(_, earlier)| gets_backup(&earlier) == is_live) {
         return Err(already_running(name));
     }
+    check_totals(name, contract.shards, draft.view.totals_beside_successor(name))?;
     let contract = contract.resolved(draft.view.topology.size());
     let mut members = if contract.is_placed() {
         facts.admit(&contract, &draft.view)?;
@@ -282,6 +289,24 @@ pub(super) async fn begin(
     }
     let fixed_replicas = contract.replicas.filter(|_| contract.is_placed());
     Ok(KeyspaceInfo { name: hidden, group: old.group, version: 1, contract, fixed_replicas })
+}
+
+/// Refuses a successor with these shards if it would exceed a limit of the cluster.
+pub fn check_totals(name: &str, shards: u32, totals: ClusterTotals) -> Result<(), Problem> {
+    let (wanted, spare) = (totals.shards + u64::from(shards), GROUPS_MAX.saturating_sub(totals.shards));
+    let (excess, next_step) = if totals.keyspaces >= KEYSPACES_MAX {
+        (format!("{} keyspaces, more than {KEYSPACES_MAX}", totals.keyspaces + 1), String::new())
+    } else if wanted > GROUPS_MAX {
+        let fewer = if spare > 0 { format!("pass at most --shards {spare}, ") } else { String::new() };
+        (format!("{wanted} shards, more than {GROUPS_MAX}"), fewer)
+    } else {
+        return Ok(());
+    };
+    Err(Problem::not_applied(
+        ErrorCode::InvalidArgument,
+        format!("with both copies of keyspace {name}, the cluster would have {excess}"),
+        format!("{next_step}delete a keyspace, or wait until other reshards and restores have ended"),
+    ))
 }
 
 fn check_raft(name: &str, contract: &Contract) -> Result<(), Problem> {

@@ -2,11 +2,14 @@
 
 use keyspace::{Item, Query, Txn, TxnOp, TxnOutcome, TxnResult};
 use storage::Row;
-use types::{NodeId, Problem, Topology, shard::split_successor};
+use types::{NodeId, Problem, SYSTEM_KEYSPACE, Topology, shard::split_successor};
 
 use super::{placements, records, topology};
 use crate::{
-    api::{Op, catalog::KeyspaceInfo},
+    api::{
+        Op,
+        catalog::{ClusterTotals, KeyspaceInfo},
+    },
     directory::Placements,
     placer::{PlacerFacts, PlacerInput},
     problems,
@@ -81,6 +84,16 @@ impl MetaView {
         let is_successor =
             |info: &&KeyspaceInfo| split_successor(&info.name).is_some_and(|(of, _)| of == name);
         self.keyspace(&self.keyspaces.iter().find(is_successor)?.name).ok()
+    }
+
+    /// The totals without a keyspace's successor, which a further successor replaces.
+    pub fn totals_beside_successor(&self, name: &str) -> ClusterTotals {
+        let others =
+            self.keyspaces.iter().filter(|info| split_successor(&info.name).is_none_or(|(of, _)| of != name));
+        ClusterTotals {
+            keyspaces: others.clone().filter(|info| info.name != SYSTEM_KEYSPACE).count(),
+            shards: others.map(|info| u64::from(info.contract.shards)).sum(),
+        }
     }
 
     pub fn placer_input<'a>(&'a self, facts: &'a PlacerFacts) -> PlacerInput<'a> {

@@ -1,7 +1,7 @@
 //! Keyspaces created through any node, while leaders come and go, and kept through snapshots and restarts.
 
 use keyspace::{Command, Expect};
-use node::{CatalogAnswer, CatalogOp, KeyspaceInfo, Op, Options, ReplyBody, Request};
+use node::{CatalogAnswer, CatalogOp, KeyspaceInfo, Op, Options, ReplyBody, Request, catalog::ReshardOp};
 use types::{Applied, Contract, ErrorCode, GroupId, Limits, NodeId, Role};
 
 use crate::cluster::{Answer, Cluster, get, put};
@@ -248,6 +248,9 @@ fn their_number_is_limited() {
     let refused = call(&mut cluster, at, "one-more", create(60)).expect_err("the limit");
     assert_eq!(refused.code, ErrorCode::InvalidArgument);
     assert!(refused.message.contains("256"), "{refused}");
+    let begin = Op::Catalog(CatalogOp::Reshard(ReshardOp::Begin(Contract::default())));
+    let refused = call(&mut cluster, at, "made-7", begin).expect_err("a successor counts");
+    assert!(refused.message.ends_with("would have 257 keyspaces, more than 256"), "{refused}");
     assert!(!created(call(&mut cluster, at, "made-7", create(60))).1, "those that exist still do");
     assert_eq!(listed(&mut cluster, at).len(), limit);
 

@@ -7,12 +7,16 @@ use keyspace::{
 };
 use node::{
     Acquire, CatalogOp, KeyspaceInfo, LockLease, Op, ReplyBody,
-    catalog::{ReshardJob, ReshardOp, ReshardSettings, ReshardStage, SenderReport, reshard_job},
+    catalog::{
+        ClusterTotals, ReshardJob, ReshardOp, ReshardSettings, ReshardStage, SenderReport,
+        reshard::check_totals, reshard_job,
+    },
     sender_duty::SenderDuty,
     senders::{PassOrder, ShardContents},
 };
 use types::{
     Applied, Contract, ErrorCode, GroupId, LeaseId, Limits, NodeId, Problem, Sharding,
+    limits::GROUPS_MAX,
     shard::{split_successor, successor_name},
 };
 
@@ -340,4 +344,23 @@ fn numbers_grow_after_a_recovery_that_loses_a_whole_reshard() {
     call(&mut cluster, survivor, "default", phase(ReshardOp::Cancel { number: None })).unwrap();
     let after = cluster.call(survivor, put("k", "2")).unwrap().receipt;
     assert!(after.revision > before.revision && after.term > before.term, "{before:?} {after:?}");
+}
+
+#[test]
+fn the_new_shards_count_beside_the_old_shards() {
+    let mut cluster = Cluster::new(1, Limits::default());
+    let at = cluster.elect();
+    Replacement::freeze(&mut cluster, at, 2);
+    let mut totals = |name: &str| {
+        let shown = call(&mut cluster, at, name, phase(ReshardOp::Show)).unwrap().body;
+        shown.into_catalog().unwrap().into_reshard().unwrap().totals
+    };
+    let (own, other) = (totals("default"), totals("other"));
+    assert_eq!(other, ClusterTotals { keyspaces: own.keyspaces + 1, shards: own.shards + 2 });
+
+    let nearly_full = ClusterTotals { shards: GROUPS_MAX - 3, ..own };
+    assert_eq!(check_totals("default", 3, nearly_full), Ok(()));
+    let refused = check_totals("default", 4, nearly_full).unwrap_err();
+    assert!(refused.message.ends_with("1025 shards, more than 1024"), "{refused}");
+    assert!(refused.next_step.starts_with("pass at most --shards 3, "), "{refused}");
 }

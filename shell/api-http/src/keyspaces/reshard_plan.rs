@@ -10,7 +10,7 @@ use backups::capacity::Capacity;
 use gateway::{NodeHandle, Scope};
 use node::catalog::{
     DataKind, ReshardFacts, ReshardOp, ReshardProgress, ReshardSettings,
-    reshard::{STANDBY_NEXT_STEP, already_running, check_movable},
+    reshard::{STANDBY_NEXT_STEP, already_running, check_movable, check_totals},
 };
 use quorate_api::{
     health::HealthState,
@@ -44,6 +44,8 @@ struct Wanted {
 
 /// The obstacles of a reshard, each as a sentence.
 struct Obstacles {
+    /// The refusal at a limit of the cluster, which has a next step of its own.
+    limit: Option<Problem>,
     /// Those that `force` does not override, since the reshard would only wait or fail.
     certain: Vec<String>,
     doubtful: Vec<String>,
@@ -122,7 +124,10 @@ impl Wanted {
         let standby = standby.map(|obstacle| {
             format!("the standby side cannot store the new shards of keyspace {name}: {obstacle}")
         });
-        let advised = standby.iter().map(|obstacle| format!("{obstacle}; {STANDBY_NEXT_STEP}"));
+        let limit = check_totals(name, new.shards, facts.totals).err();
+        let advised = limit.iter().map(|it| format!("{}; {}", it.message, it.next_step));
+        let advised =
+            advised.chain(standby.iter().map(|obstacle| format!("{obstacle}; {STANDBY_NEXT_STEP}")));
 
         let plan = ReshardPlan {
             keyspace: name.clone(),
@@ -140,7 +145,7 @@ impl Wanted {
         };
         let records_max =
             capacity.records_max().filter(|_| keeps(DroppedKind::IdempotencyKeys) && !request.force);
-        Ok((plan, Obstacles { certain, doubtful, standby, records_max }))
+        Ok((plan, Obstacles { limit, certain, doubtful, standby, records_max }))
     }
 
     /// Refuses a reshard that cannot finish, or would break clients. Returns the settings of its job.
@@ -152,8 +157,10 @@ impl Wanted {
             let message = format!("keyspace {name} already has {}", counted(old.shards.into(), "shard"));
             return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, "name other shards"));
         }
-        let Obstacles { certain, doubtful, standby, records_max } = self.plan().await?.1;
-        let (code, sentences, next_step) = if !certain.is_empty() {
+        let Obstacles { limit, certain, doubtful, standby, records_max } = self.plan().await?.1;
+        let (code, sentences, next_step) = if let Some(problem) = limit {
+            return Err(Problem { message: format!("nothing was changed: {}", problem.message), ..problem });
+        } else if !certain.is_empty() {
             let next_step =
                 "repair the nodes, free disk space, use more shards or pass --drop; see `quorate status`";
             (ErrorCode::Conflict, [certain, doubtful].concat(), next_step)
