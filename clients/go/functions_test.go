@@ -149,14 +149,17 @@ func TestCancellationReachesARunningStep(t *testing.T) {
 	renders := server.Keyspace(t, nil).Function("render")
 	must(renders.Start(ctx, quorate.NewRun{ID: "1"}))
 	var cause error
-	server.RunUntilIdle(t, workOf(renders, 1, func(run *quorate.Run, _ any) (any, error) {
+	work := workOf(renders, 1, func(run *quorate.Run, _ any) (any, error) {
 		return run.Step("render", func(stepping context.Context, _ quorate.Step) (any, error) {
 			must(renders.Cancel(ctx, run.ID))
 			<-stepping.Done()
 			cause = context.Cause(stepping)
 			return nil, stepping.Err()
 		})
-	}))
+	})
+	// The first renewal of this lease comes after the test's time limit, so it cannot bring the cancellation.
+	work.Options.Lease = 30 * time.Minute
+	server.RunUntilIdle(t, work)
 	is(t, cause, quorate.ErrRunCancelled)
 	is(t, errorOf(renders.Result[any](ctx, "1")), quorate.ErrRunCancelled)
 }

@@ -40,6 +40,8 @@ from quorate.testing import Server
 __all__ = ["quorate_async_keyspace", "quorate_keyspace"]
 HOUR_S = 3600
 PATIENCE_S = 60
+UNRENEWED_S = 1800
+"""A lease whose first renewal comes after the end of a test, so it cannot bring a cancellation."""
 
 
 @pytest.fixture(scope="module")
@@ -184,7 +186,7 @@ def test_a_thread_learns_of_a_cancellation(quorate_keyspace: Keyspace) -> None:
 
     run_id = trip.start().id
     with ThreadPoolExecutor() as pool:
-        working = pool.submit(trip.worker().run_until_idle)
+        working = pool.submit(trip.worker(lease_s=UNRENEWED_S).run_until_idle)
         assert has_begun.wait(PATIENCE_S)
         assert trip.cancel(run_id).changed
         with pytest.raises(RunCancelled):
@@ -220,7 +222,7 @@ def test_children_count_once_and_a_task_is_cancelled(quorate_async_keyspace: Asy
         await parent.start("1")
         await parent.worker().run_until_idle()
         await square.worker().run_until_idle(concurrency=16)
-        working = asyncio.create_task(parent.worker().run_until_idle())
+        working = asyncio.create_task(parent.worker(lease_s=UNRENEWED_S).run_until_idle())
         await has_begun.wait()
         await parent.cancel("1")
         await working

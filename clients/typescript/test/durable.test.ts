@@ -158,7 +158,8 @@ check('children count once, and a cancellation aborts a step', async (shop) => {
   const { id } = await parent.start();
   await parent.worker().runUntilIdle();
   await square.worker().runUntilIdle({ concurrency: 16 });
-  const working = parent.worker().runUntilIdle();
+  // The first renewal of this lease comes after the test's time limit, so it cannot bring the cancellation.
+  const working = parent.worker().runUntilIdle({ leaseMs: HOUR_MS / 2 });
   await begun.promise;
   await parent.cancel(id);
   await assert.rejects(parent.result(id), RunCancelled);
