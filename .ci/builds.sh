@@ -13,7 +13,7 @@ ci_cargo() {
 
 # `workspace COMMAND ARGUMENT...` runs Cargo on the gate's build. A server has a bug of access control only on request.
 workspace() {
-    ci_cargo "$1" --workspace --features access/planted "${@:2}"
+    ci_cargo "$1" --profile test --workspace --features access/planted "${@:2}"
 }
 
 # `simulator COMMAND ARGUMENT...` runs Cargo on the simulator's build. A world has a planted bug only on request.
