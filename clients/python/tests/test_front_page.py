@@ -2,13 +2,13 @@
 
 import os
 import pathlib
-import re
 import subprocess
 import sys
 
 from conftest import ROOT, binary
 from harness.cluster import wait_until
 from harness.dev_process import DevProcess
+from pages import programs
 
 from quorate import Client, NotFoundError
 
@@ -16,7 +16,7 @@ SECONDS = 30
 
 
 def test_the_worker_confirms_the_order_and_stops_at_a_signal(tmp_path: pathlib.Path) -> None:
-    [program] = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL)
+    [program] = programs(ROOT / "README.md")
     with DevProcess(binary(), str(tmp_path / "data"), nodes=1) as dev, Client(dev.endpoint()) as client:
         shop, environment = client.keyspace("shop"), os.environ | {"QUORATE_ENDPOINTS": dev.endpoint()}
         with subprocess.Popen([sys.executable, "-c", program], env=environment, stdout=subprocess.PIPE) as running:

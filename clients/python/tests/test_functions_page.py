@@ -1,23 +1,12 @@
 """Runs the programs of the manual's page about durable functions, as written."""
 
-import os
 import pathlib
-import re
-import subprocess
-import sys
 
 from conftest import ROOT, binary
 from harness.dev_process import DevProcess
+from pages import printed, programs
 
-PAGE = (ROOT / "docs/reference/functions.md").read_text(encoding="utf-8")
-PROGRAM, TEST = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
-
-
-def printed(*arguments: str, **variables: str) -> str:
-    command, environment = [sys.executable, *arguments], os.environ | variables
-    ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=False)
-    assert ran.returncode == 0, ran.stdout + ran.stderr
-    return ran.stdout
+PROGRAM, TEST = programs(ROOT / "docs/reference/functions.md")
 
 
 def test_the_order_is_shipped(tmp_path: pathlib.Path) -> None:

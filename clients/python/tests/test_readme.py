@@ -1,16 +1,13 @@
 """Runs every program of the README as written, against a cluster on other ports than the defaults."""
 
-import os
 import pathlib
 import re
-import subprocess
-import sys
 
 import pytest
 from harness.cluster import Cluster
+from pages import printed, programs
 
-README = pathlib.Path(__file__).parents[1] / "README.md"
-PROGRAMS = re.findall(r"```python\n(.*?)```", README.read_text(encoding="utf-8"), re.DOTALL)
+PROGRAMS = programs(pathlib.Path(__file__).parents[1] / "README.md")
 PRINTS = {
     "first_program": r"True \d+ [23]\n",
     "keys": r"1\.0842 \d+ 0\nsomebody was faster: revision \d+\nprice/EURUSD 1\.0842\n",
@@ -35,9 +32,5 @@ PRINTS = {
 @pytest.mark.parametrize(("program", "prints"), list(zip(PROGRAMS, PRINTS.values(), strict=True)), ids=list(PRINTS))
 def test_a_program_of_the_readme(program: str, prints: str, cluster: Cluster) -> None:
     moved = re.sub(r"127\.0\.0\.1:740(\d)", lambda port: f"127.0.0.1:{cluster.base + int(port[1])}", program)
-    environment = os.environ | {"QUORATE_ENDPOINTS": cluster.address(cluster.entry_node)}
-    ran = subprocess.run(
-        [sys.executable, "-c", moved], env=environment, capture_output=True, text=True, timeout=30, check=False
-    )
-    assert ran.returncode == 0, ran.stderr
-    assert re.fullmatch(prints, ran.stdout), ran.stdout
+    said = printed("-c", moved, QUORATE_ENDPOINTS=cluster.address(cluster.entry_node))
+    assert re.fullmatch(prints, said), said

@@ -63,14 +63,14 @@ PAGES = [
 ]
 
 
-def blocks(page):
-    """Returns every (line number, command, expected lines) of a page."""
+def blocks(page, marks=("console",)):
+    """Returns every (line number, command, expected lines) in the blocks of a page that have one of these marks."""
     found, inside = [], False
     with open(page, encoding="utf-8") as file:
         for number, line in enumerate(file, 1):
             line = line.rstrip("\n")
             if line.startswith("```"):
-                inside = not inside and line == "```console"
+                inside = not inside and line.removeprefix("```") in marks
             elif inside and line.startswith("$ "):
                 found.append([number, line[2:], []])
             elif inside:
