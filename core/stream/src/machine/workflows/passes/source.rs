@@ -85,7 +85,7 @@ impl StreamSource {
 
     /// Whether the pass over a view first needs [`StreamSource::follow_clock`].
     pub fn needs_clock(&self, rows: &dyn ReadRows) -> Read<bool> {
-        Ok(self.source() > 0 && self.relocation.files.is_empty() && totals(rows, self.group)?.streams > 0)
+        Ok(self.source() > 0 && self.relocation.files.is_empty() && stream_count(rows, self.group)? > 0)
     }
 
     /// Relates a view's clock to shard 0's answer to [`crate::Query::Clock`], which is at most one tick old.
