@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use keyspace::{
     Command, QueryAnswer, Restore,
-    reshard::passes::{PassError, PassStep, StepVerdict},
+    reshard::passes::{Batch, PassError, PassStep, StepVerdict},
 };
 use node::{Op, Options, ReplyBody, Request, senders::SenderLoan};
 use types::{
@@ -25,6 +25,8 @@ pub const BATCH_CHANGES: usize = 256;
 const YIELDING_BATCH_PERCENT: usize = 50;
 /// Most rows that a sender visits between two pauses. They take about as long as one write.
 const ROWS_PER_ROUND: u64 = 1_024;
+/// Time after which a batch with expiries is sent again with the present clock. G-DEADLINE allows a delay of 1 s.
+const CLOCK_AGE_MAX: Duration = Duration::from_millis(250);
 
 /// The bounds of one request's work, by [`NodeCalls::now`].
 #[derive(Clone, Copy, Debug)]
@@ -87,8 +89,44 @@ impl PassWork<'_> {
         }
     }
 
-    async fn call(&self, keyspace: &str, op: Op, options: Options) -> Result<ReplyBody, Problem> {
-        let time_limit = self.budget.deadline.saturating_sub(self.node.now()).max(Duration::from_millis(1));
+    /// The old shard's clock.
+    fn clock_ms(&self) -> u64 {
+        self.loan.clock_ms + self.node.now().saturating_sub(self.budget.lent_at).as_millis() as u64
+    }
+
+    fn time_left(&self) -> Duration {
+        self.budget.deadline.saturating_sub(self.node.now())
+    }
+
+    /// Sends a batch. Its wait for a leader would postpone its expiries, so such a batch waits only briefly each time.
+    async fn send(&self, shard: u32, batch: Batch) -> Result<ReplyBody, Problem> {
+        let mut patience = if batch.has_expiries() { CLOCK_AGE_MAX } else { self.time_left() };
+        loop {
+            let (begun, step) =
+                (self.node.now(), PassStep::Batch(Batch { clock_ms: self.clock_ms(), ..batch.clone() }));
+            let op = Op::Command(Command::Restore { shard, restore: Restore::Pass(step) });
+            let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
+            let is_last = patience >= self.time_left();
+            let reply = self.call(&self.loan.successor, op, options, patience.min(self.time_left())).await;
+            let has_waited = self.node.now().saturating_sub(begun) >= patience / 2;
+            match reply {
+                // A slow shard must get the time to confirm a batch.
+                Err(problem) if has_waited && !is_last => {
+                    patience *= if problem.applied == Applied::NotApplied { 1 } else { 2 }
+                }
+                reply => return reply,
+            }
+        }
+    }
+
+    async fn call(
+        &self,
+        keyspace: &str,
+        op: Op,
+        options: Options,
+        time_limit: Duration,
+    ) -> Result<ReplyBody, Problem> {
+        let time_limit = time_limit.max(Duration::from_millis(1));
         let request = Request { keyspace: keyspace.to_owned(), op, options };
         Ok(self.node.request(request, time_limit, Some(client_name(keyspace))).await?.body)
     }
@@ -101,13 +139,11 @@ impl PassWork<'_> {
         let in_flight = if self.budget.is_urgent { SHARDS_MAX as usize } else { 1 };
         self.loan.sender().work(ROWS_PER_ROUND, in_flight).map_err(|error| self.loan.fail(error))?;
         let sent_at = self.node.now();
-        let clock_ms = self.loan.clock_ms + sent_at.saturating_sub(self.budget.lent_at).as_millis() as u64;
+        let clock_ms = self.clock_ms();
         let batches = self.loan.sender().batches(clock_ms, in_flight);
         let this = &*self;
         let send = |(shard, batch)| async move {
-            let command = Command::Restore { shard, restore: Restore::Pass(PassStep::Batch(batch)) };
-            let options = Options { ack: Some(Ack::Quorum), ..Options::default() };
-            let reply = this.call(&this.loan.successor, Op::Command(command), options).await;
+            let reply = this.send(shard, batch).await;
             (shard, reply, this.node.now().saturating_sub(sent_at))
         };
         let mut result = Ok(());
@@ -150,7 +186,7 @@ impl PassWork<'_> {
     async fn first_shard_clock_ms(&self) -> Result<u64, Problem> {
         let options = Options { shard: Some(0), read: Some(Read::Strong), ..Options::default() };
         let query = Op::Query(keyspace::Query::Stream(stream::Query::Clock));
-        match self.call(client_name(&self.loan.successor), query, options).await? {
+        match self.call(client_name(&self.loan.successor), query, options, self.time_left()).await? {
             ReplyBody::Answer(QueryAnswer::Stream {
                 result: Ok(stream::Answer::Clock(clock_ms)), ..
             }) => Ok(clock_ms),

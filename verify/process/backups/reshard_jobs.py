@@ -26,6 +26,7 @@ from harness.history import History, Register
 from harness.recorded_load import LoadClient, RecordedLoad
 from harness.request_gate import RequestGate
 from parts import WAIT_S, equal
+from redis_keys import send
 from resharding import held, shards_of
 from rewinds import put_keys
 from storage.disk_space import DISK_MIB, Disks
@@ -38,6 +39,7 @@ REGISTERS, PAUSE_S = 8, 0.01
 # Each client has so many acknowledged writes between two events.
 WRITES = 10
 DATA_MIB = 12
+EXPIRING_KEYS = 30
 IDEMPOTENCY_KEYS_MAX = 100
 
 
@@ -121,6 +123,17 @@ def restarts(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         site.cli.fails(f"{RESHARD} --wait", "the copy begins again", "has 3 shards", code=0)
         equal((job(cluster)["id"], shards_of(site), site.keys()), (reshard.job["id"], 3, keys))
     return "a reshard outlasts the loss of all processes"
+
+
+def expiries(options: argparse.Namespace, folder: str, _dice: Random) -> str:
+    """The first batches wait for the new shards' elections. A key reports its requested expiry while it is near."""
+    with BackupSite(options.binary, folder, "cluster", 3) as site:
+        send(site, *(f"SET key-{number} x EX 3600" for number in range(EXPIRING_KEYS)))
+        reads = [f"PEXPIRETIME key-{number}" for number in range(EXPIRING_KEYS)]
+        requested = send(site, *reads)
+        site.cli.run(f"{RESHARD} --shards 3")
+        equal({after - before for before, after in zip(requested, send(site, *reads), strict=True)}, {0})
+    return "a reshard postpones no expiry by a second"
 
 
 def commands(options: argparse.Namespace, folder: str, _dice: Random) -> str:
@@ -305,6 +318,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    SMALL_ONLY = takeover, no_space, over_limit, freed_space, left_by_old, held_version
+    SMALL_ONLY = takeover, expiries, no_space, over_limit, freed_space, left_by_old, held_version
     PARTS = {part.__name__: part for part in (*SMALL_ONLY, restarts, commands)}
     harness.main_of_parts("reshard_jobs", __doc__, PARTS, add_arguments, [part.__name__ for part in SMALL_ONLY])

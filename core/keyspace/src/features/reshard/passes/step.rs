@@ -237,6 +237,16 @@ impl PassChange {
     }
 }
 
+impl Batch {
+    /// Whether the batch has a key with a deadline, or with fields that expire.
+    pub fn has_expiries(&self) -> bool {
+        self.changes.iter().any(|change| match change {
+            PassChange::Key { image: Some(image), .. } => image.deadline.or(image.fields).is_some(),
+            _ => false,
+        })
+    }
+}
+
 impl PassStep {
     /// Whether the step has bytes for the segments of streams.
     pub fn has_batches(&self) -> bool {
