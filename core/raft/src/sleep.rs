@@ -51,10 +51,10 @@ impl RaftGroup {
         }
     }
 
-    /// Ends the election timeout of a replica that has never had a term, so that its next tick campaigns.
+    /// Ends the election timeout of a replica whose log has never had an entry, so that its next tick campaigns.
     pub fn hasten_first_campaign(&mut self) {
         let raft = &mut self.engine.raft;
-        if raft.term == 0 {
+        if raft.raft_log.last_index() == 0 {
             raft.election_elapsed = 2 * raft.election_timeout();
         }
     }

@@ -21,7 +21,7 @@ const CHECK_EVERY_MS: u64 = 500;
 /// One replica's view of its shard's preferred leader.
 #[derive(Debug, Default)]
 pub(crate) struct Preference {
-    /// Ticks before the group's first term.
+    /// Ticks before the group's first election.
     first_ticks: u64,
     check_ms: u64,
     /// This leader's term and the preferred leader at the last check.
@@ -57,7 +57,8 @@ impl LocalReplica {
         own_sync_us: Option<u64>,
         is_copying: bool,
     ) {
-        if self.raft.term() == 0 {
+        // The new shards of a reshard, and those of a name that was deleted before, begin above term 0.
+        if self.raft.last_index() == 0 && self.raft.term() == self.recovered_term {
             self.campaign_first(context);
         } else if self.raft.role() == Role::Leader && context.now.mono_ms >= self.preference.check_ms {
             self.preference.check_ms = context.now.mono_ms + CHECK_EVERY_MS;
