@@ -94,6 +94,7 @@ mod request_path;
 mod router;
 pub mod sender_duty;
 pub mod senders;
+mod shard_contents;
 mod spread;
 mod standby;
 pub mod status;

@@ -33,7 +33,7 @@ use crate::{
     },
     directory::{Lineage, TERMS_SKIPPED},
     placer,
-    senders::ShardContents,
+    shard_contents::ShardContents,
     tasks::{LocalState, Task},
 };
 
