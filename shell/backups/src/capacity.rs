@@ -96,7 +96,7 @@ impl Capacity {
         let (spare, node) = spares.min().filter(|(spare, _)| *spare < needed)?;
         let (needed, spare) = (HumanBytes(needed), HumanBytes(spare));
         Some(format!(
-            "the new shards need at least {needed} on each node, and node {node} has only {spare} to spare"
+            "the new shards need at least {needed} on each node, and node {node} has only {spare} to spare beyond its disk's reserve"
         ))
     }
 

@@ -15,8 +15,9 @@ pub(crate) const COPYING: &str = "a reshard copies keyspace ";
 /// The state of the passes, as in `pass 2, 1200 rows left, expected pause 0.3 s`.
 pub fn describe(progress: &ReshardProgress) -> String {
     let work = if progress.comparing { "comparison after pass" } else { "pass" };
-    let mut parts =
-        vec![format!("{work} {}", progress.pass), format!("{} left", counted(progress.rows_left, "row"))];
+    let mut parts = vec![format!("{work} {}", progress.pass)];
+    // A pass has no rows until a sender has counted them.
+    parts.extend((progress.rows > 0).then(|| format!("{} left", counted(progress.rows_left, "row"))));
     parts.extend(
         progress
             .expected_pause_ms

@@ -48,7 +48,7 @@ TTL_MS = 7_000
 # The nodes' clocks of a shard advance in steps, and a retry's time is rounded.
 CLOCK_SLACK_MS = 100
 APPEND_SPARE_MIB = 30
-PROGRESS = re.compile(r"pass \d+, \d+ rows? left, expected pause \d+\.\d s")
+PROGRESS = re.compile(r"pass \d+, (\d+ rows? left, )?expected pause \d+\.\d s")
 # The fields that released programs read.
 PLANNED = "event keyspace shards hash keys bytes idempotency_keys disk_bytes spare_bytes effects obstacles silent_nodes"
 RESHARDED = "event keyspace shards hash keys streams idempotency_keys pause_seconds changes"
@@ -208,6 +208,7 @@ def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             equal((shown["keyspace"], shown["shards"], shown["paused"]), ("default", 3, False))
             said = shown["message"]
             assert PROGRESS.search(said) and "into 3 shards" in said and "default~" not in said, said
+            equal(" left" in said, shown["progress"]["rows"] > 0)
         with in_pause(cluster, transaction, [standby]):
             equal(cli.json(f"{RESHARD} --status")["job"]["phase"], "paused")
         output = cli.run(f"{RESHARD} --wait")[0]

@@ -106,7 +106,7 @@ def takeover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         for node in cluster.founders:
             equal(cluster.admin("GET", RESHARD_PATH, node=node)["job"], done)
         equal(cli.json(f"{RESHARD} --status")["job"], done)
-        cli.fails(f"{RESHARD} --status", "keyspace default has 4 shards", code=0)
+        cli.fails(f"{RESHARD} --status", "into 4 shards succeeded", "(ended at 2", code=0)
     return f"done in attempt {done['attempt']} without its command and the nodes {first} and {second}; {history.said()}"
 
 
@@ -140,6 +140,12 @@ def commands(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     with BackupSite(options.binary, folder, "cluster", 3) as site:
         cli, cluster = site.cli, site.cluster
         cli.fails(f"{RESHARD} --status", "has had no reshard", code=0)
+        gate = RequestGate(map(cluster.http_address, cluster.founders), "/reshard/start")
+        with cli.using(QUORATE_ENDPOINTS=",".join(gate.endpoints)).started(f"{RESHARD} --shards 2") as starting:
+            gate.wait_held()
+            starting.send_signal(signal.SIGINT)
+            said = starting.communicate(timeout=WAIT_S)[1]
+            assert starting.returncode == 1 and "may have begun" in said and "--status" in said, said
         with held(site, "--shards 3") as reshard:
             reshard.command.send_signal(signal.SIGINT)
             said = reshard.ended(1)[1]
@@ -216,6 +222,8 @@ def over_limit(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         put_with_keys("second")
         keys = site.keys()
         site.cli.fails(f"{RESHARD} --shards 1", "more idempotency keys than limits", "serves its old shards")
+        site.cli.fails(f"{RESHARD} --status", "the reshard of keyspace default failed: ", "(ended at 2", code=0)
+        site.cli.fails(f"{RESHARD} --wait", "the last reshard ended at 2")
         wait_until("the nodes remove the new shard", lambda: not new_shards(cluster), WAIT_S)
         equal((shards_of(site), site.keys(), job(cluster)["phase"]), (2, keys, "failed"))
     return "a reshard beyond a limit is refused before it copies, or fails as soon as its copy shows the excess"

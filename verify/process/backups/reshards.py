@@ -235,9 +235,8 @@ def obstacles(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             cluster.start().wait_ready()
             equal(site.keys("shop"), {"kept": b"x"})
             for flag in "", "--force":
-                cli.fails(
-                    f"keyspace reshard shop --shards 2 {flag}", "nothing was changed", f"node {nodes[0]} has only"
-                )
+                words = "nothing was changed", f"node {nodes[0]} has only", "reserve", "next: free space"
+                cli.fails(f"keyspace reshard shop --shards 2 {flag}", *words)
         cli.fails("restore empty.qbk --keyspace shop --replace --shards 2", "nothing was changed", "to spare")
         equal(site.keys("shop"), {"kept": b"x"})
     return "an etcd client or a full disk prevents a reshard, and a restore then deletes nothing"

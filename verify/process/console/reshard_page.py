@@ -86,7 +86,7 @@ def reshard(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
         dialog.get_by_text("More", exact=True).click()
         dialog.get_by_label("Continue although").check()
         begin(dialog)
-        expect(card).to_contain_text("Keyspace default has 3 shards, after a pause of")
+        expect(card).to_contain_text("into 3 shards succeeded, after a pause of")
         tab.page.reload()
         expect(card).to_contain_text(re.compile(rf"Last reshard.*done.*from {shards} to 3.*Pause.*Keys3"))
         tab.review("reshard-done")
@@ -111,7 +111,7 @@ def reshard_pause(options: argparse.Namespace, scratch: str, _dice: Random) -> s
         transaction = OpenTransaction(cluster)
         cluster.admin("POST", f"{RESHARD}/start", {"shards": 4})
         with stopped(cluster, [standby]):
-            expect(main).to_contain_text(re.compile(r"into 4 shards while it serves: pass \d+, \d+ rows? left"))
+            expect(main).to_contain_text(re.compile(r"into 4 shards while it serves: pass \d+"))
             expect(main).not_to_contain_text(re.compile(r"(has|is) paused|get their replicas"))
             tab.screenshot("overview-passes")
         with in_pause(cluster, transaction, [standby]):
@@ -125,7 +125,7 @@ def reshard_pause(options: argparse.Namespace, scratch: str, _dice: Random) -> s
                 tab.screenshot(f"{page}-reshard")
                 expect(main).not_to_contain_text(re.compile(r"default~|joins the cluster|Every shard is served"))
             expect(main.get_by_role("button", name="Cancel the reshard")).to_be_visible()
-        expect(main).to_contain_text("Keyspace default has 4 shards, after a pause of")
+        expect(main).to_contain_text("into 4 shards succeeded, after a pause of")
         tab.go("overview")
         expect(main).to_contain_text("completion of a reshard")
         expect(main).not_to_contain_text("has paused")

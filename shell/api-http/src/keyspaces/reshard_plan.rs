@@ -42,13 +42,19 @@ struct Wanted {
     facts: ReshardFacts,
 }
 
-/// The obstacles of a reshard, each as a sentence.
+/// A sentence about an obstacle, and the next step that removes it.
+type Obstacle = (String, &'static str);
+
+const FREE_SPACE: &str = "free space on that node's disk, or enlarge it";
+const START_NODES: &str = "repair the nodes that `quorate status` names";
+
+/// The obstacles of a reshard.
 struct Obstacles {
     /// The refusal at a limit of the cluster, which has a next step of its own.
     limit: Option<Problem>,
     /// Those that `force` does not override, since the reshard would only wait or fail.
-    certain: Vec<String>,
-    doubtful: Vec<String>,
+    certain: Vec<Obstacle>,
+    doubtful: Vec<Obstacle>,
     /// That which only `without_standby` overrides.
     standby: Option<String>,
     /// The limit of idempotency keys. Only the copy shows how many different keys the old shards have.
@@ -101,24 +107,29 @@ impl Wanted {
         let problems = keyspaces.filter(|it| it.name == *name).flat_map(|it| it.problems);
         let outages = problems.filter(|it| it.state == HealthState::Outage && !it.nodes.is_empty());
         let (mut certain, mut doubtful) =
-            (Vec::from_iter(outages.map(|it| it.message)), broken_clients(&capacity, *new));
+            (Vec::from_iter(outages.map(|it| (it.message, START_NODES))), broken_clients(&capacity, *new));
         let leases: u64 = shards.iter().map(|it| it.leases).sum();
         if keeps(DroppedKind::Leases) && leases > LEASES_MAX * u64::from(new.shards) {
-            certain.push(format!("the keyspace has {leases} leases, and a shard holds at most {LEASES_MAX}"));
+            let sentence =
+                format!("the keyspace has {leases} leases, and a shard holds at most {LEASES_MAX}");
+            certain.push((sentence, "use more shards, or pass --drop leases"));
         }
         certain.extend(unmovable(&shards, request));
         let of_space = if spare_bytes == Some(0) { &mut certain } else { &mut doubtful };
-        of_space.extend(capacity.lack_of_space(least, *new));
+        of_space.extend(capacity.lack_of_space(least, *new).map(|it| (it, FREE_SPACE)));
         // Old shards may have copies of the same keys, so only the fullest shard gives a lower bound.
         let chosen = shards.iter().map(|it| it.chosen_idempotency_keys).max().unwrap_or(0);
-        doubtful.extend(capacity.excess_of_records(chosen).filter(|_| keeps(DroppedKind::IdempotencyKeys)));
-        doubtful
-            .extend(capacity.refused_appends(least, *new).filter(|_| shards.iter().any(|it| it.streams > 0)));
+        let excess = capacity.excess_of_records(chosen).filter(|_| keeps(DroppedKind::IdempotencyKeys));
+        doubtful.extend(excess.map(|it| (it, "raise that limit, or pass --drop idempotency-keys")));
+        let appends =
+            capacity.refused_appends(least, *new).filter(|_| shards.iter().any(|it| it.streams > 0));
+        doubtful.extend(appends.map(|it| (it, FREE_SPACE)));
         let has_degraded = status.groups.iter().any(|it| it.keyspace == *name && it.provisional.is_some());
         if has_degraded && !silent.is_empty() {
             let nodes = words::nodes(&silent);
-            doubtful
-                .push(format!("the silent {nodes} may have provisional writes, which a reshard would lose"));
+            let sentence =
+                format!("the silent {nodes} may have provisional writes, which a reshard would lose");
+            doubtful.push((sentence, START_NODES));
         }
         let standby = facts.standby_obstacle.as_ref().filter(|_| !request.without_standby);
         let standby = standby.map(|obstacle| {
@@ -140,7 +151,7 @@ impl Wanted {
             spare_bytes,
             estimated_seconds: most.copy_time(*new).as_secs(),
             effects: effects(*new),
-            obstacles: certain.iter().chain(&doubtful).cloned().chain(advised).collect(),
+            obstacles: certain.iter().chain(&doubtful).map(|it| it.0.clone()).chain(advised).collect(),
             silent_nodes: capacity.silent.clone(),
         };
         let records_max =
@@ -158,20 +169,22 @@ impl Wanted {
             return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, "name other shards"));
         }
         let Obstacles { limit, certain, doubtful, standby, records_max } = self.plan().await?.1;
-        let (code, sentences, next_step) = if let Some(problem) = limit {
+        let (code, obstacles) = if let Some(problem) = limit {
             return Err(Problem { message: format!("nothing was changed: {}", problem.message), ..problem });
         } else if !certain.is_empty() {
-            let next_step =
-                "repair the nodes, free disk space, use more shards or pass --drop; see `quorate status`";
-            (ErrorCode::Conflict, [certain, doubtful].concat(), next_step)
+            (ErrorCode::Conflict, [certain, doubtful].concat())
         } else if !doubtful.is_empty() && !self.request.force {
-            (ErrorCode::Conflict, doubtful, "remove these obstacles, or pass --force")
+            let problem = refusal(ErrorCode::Conflict, doubtful);
+            return Err(Problem {
+                next_step: format!("{}; or accept the risk with --force", problem.next_step),
+                ..problem
+            });
         } else if let Some(obstacle) = standby {
-            (ErrorCode::Unavailable, vec![obstacle], STANDBY_NEXT_STEP)
+            (ErrorCode::Unavailable, vec![(obstacle, STANDBY_NEXT_STEP)])
         } else {
             return Ok(self.settings(records_max));
         };
-        Err(Problem::not_applied(code, format!("nothing was changed: {}", sentences.join("; ")), next_step))
+        Err(refusal(code, obstacles))
     }
 
     fn settings(&self, records_max: Option<u64>) -> ReshardSettings {
@@ -191,8 +204,14 @@ impl Wanted {
     }
 }
 
-/// A sentence for each kind of data that cannot move, and that the request does not drop.
-fn unmovable(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<String> {
+fn refusal(code: ErrorCode, obstacles: Vec<Obstacle>) -> Problem {
+    let (sentences, mut steps): (Vec<String>, Vec<&str>) = obstacles.into_iter().unzip();
+    steps.dedup();
+    Problem::not_applied(code, format!("nothing was changed: {}", sentences.join("; ")), steps.join("; "))
+}
+
+/// An obstacle for each kind of data that cannot move, and that the request does not drop.
+fn unmovable(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<Obstacle> {
     let writes: u64 = shards.iter().map(|it| it.provisional_writes).sum();
     let reservations: u64 = shards.iter().map(|it| it.reservations).sum();
     let kinds = [
@@ -203,11 +222,12 @@ fn unmovable(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<String> {
     kept.map(|(_, count, noun, word)| {
         format!("{} cannot move to other shards, so the reshard needs --drop {word}", counted(count, noun))
     })
+    .map(|sentence| (sentence, "pass --drop if that data may be lost"))
     .collect()
 }
 
-/// A sentence for each kind of client that would break under the new contract.
-fn broken_clients(capacity: &Capacity, new: Contract) -> Vec<String> {
+/// An obstacle for each kind of client that would break under the new contract.
+fn broken_clients(capacity: &Capacity, new: Contract) -> Vec<Obstacle> {
     let etcd: u64 = capacity.states.values().map(|it| it.etcd_connections).sum();
     let watches: u64 = capacity.states.values().map(|it| it.watches_without_position).sum();
     let lines = [
@@ -221,14 +241,15 @@ fn broken_clients(capacity: &Capacity, new: Contract) -> Vec<String> {
             )
         }),
     ];
-    lines.into_iter().flatten().collect()
+    let steps = ["give etcd's clients a keyspace with one shard", "let the watchers pass after=POSITION"];
+    lines.into_iter().zip(steps).filter_map(|(line, step)| line.map(|line| (line, step))).collect()
 }
 
 /// The changes that clients see under the new contract.
 fn effects(new: Contract) -> Vec<String> {
     let has_several = new.shards > 1;
     let all = [
-        (true, "the history is gone: resumed watches get COMPACTED, and list again"),
+        (true, "the history is gone: open and resumed watches end with COMPACTED, and must list again"),
         (true, "the switch disconnects the subscribers of Redis' keyspace notifications, if these are on"),
         (true, "a client may give up its lock if the pause outlasts its lease"),
         (has_several, "revisions of different keys are not comparable"),
@@ -242,7 +263,11 @@ fn effects(new: Contract) -> Vec<String> {
         ),
         (
             has_several,
-            "refused: etcd's transactions, ranges, watches and locks over several shards, and nested transactions",
+            "refused: etcd's transactions, watches, locks, counts and long ranges over several shards, and nested transactions",
+        ),
+        (
+            has_several,
+            "etcd's other calls succeed, but their revisions go backwards, which can mislead its clients",
         ),
         (has_several, "refused: an untagged lock with a brace in its name"),
         (

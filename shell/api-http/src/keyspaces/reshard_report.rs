@@ -47,14 +47,19 @@ pub(super) fn job(job: &ReshardJob, passes: ReshardProgress) -> api::ReshardJob 
         ReshardStage::Done => {
             let (shards, seconds) =
                 (counted(to.shards.into(), "shard"), pause_ms.unwrap_or(0) as f64 / 1_000.0);
-            (ReshardPhase::Done, format!("keyspace {name} has {shards}, after a pause of {seconds:.2} s"))
+            (
+                ReshardPhase::Done,
+                format!(
+                    "the reshard of keyspace {name} into {shards} succeeded, after a pause of {seconds:.2} s"
+                ),
+            )
         }
         ReshardStage::Cancelled => {
             (ReshardPhase::Cancelled, format!("the reshard of keyspace {name} was cancelled; {kept}"))
         }
         ReshardStage::Failed => {
-            let cause = job.error.as_ref().map_or("the reshard has failed", |error| error.message.as_str());
-            (ReshardPhase::Failed, format!("{cause}; {kept}"))
+            let cause = job.error.as_ref().map(|error| format!(": {}", error.message)).unwrap_or_default();
+            (ReshardPhase::Failed, format!("the reshard of keyspace {name} failed{cause}; {kept}"))
         }
     };
     api::ReshardJob {

@@ -17,9 +17,12 @@ async fn a_reservation_refuses_a_reshard_unless_it_is_dropped() {
     }
     let refusal = cluster.run(1, "keyspace reshard stock --shards 2 --force").await;
     assert!(refusal.contains("1 reservation cannot") && refusal.contains("--drop reservations"), "{refusal}");
+    assert!(refusal.contains("next: pass --drop if") && !refusal.contains("disk"), "{refusal}");
     assert!(cluster.run(0, "keyspace reshard stock --status").await.contains("has had no reshard"));
     let done = cluster.run(0, "keyspace reshard stock --shards 2 --drop reservations").await;
     assert!(done.contains("has 2 shards"), "{done}");
+    let status = cluster.run(0, "keyspace reshard stock --status").await;
+    assert!(status.contains("into 2 shards succeeded") && status.contains("(ended at 2"), "{status}");
 }
 
 #[tokio::test]
@@ -30,5 +33,7 @@ async fn automatic_idempotency_keys_do_not_count_against_the_limit_of_chosen_key
     }
     let plan = cluster.json(0, "keyspace reshard default --shards 2 --dry-run").await;
     assert_eq!(json!([plan["idempotency_keys"], plan["obstacles"]]), json!([4, []]));
+    let effects = plan["effects"].to_string();
+    assert!(effects.contains("revisions go backwards") && effects.contains("open and resumed"), "{effects}");
     cluster.run(0, "keyspace reshard default --shards 2").await;
 }

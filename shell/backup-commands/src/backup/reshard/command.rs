@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use backups::plan::with_shards;
 use cli_support::{
+    args::units,
     client::{Call, for_long_requests, over},
     failure::{Exit, Failure, note},
     output::say,
@@ -39,7 +40,44 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
     if args.cancel {
         return cancel(&client, name, json).await;
     }
-    let old = selected(keyspaces(&client, false).await?.0, Some(name))?[0].contract;
+    let mut interruption = Interruption::listen()?;
+    let found = interruption.guard(async { Ok(Box::pin(find_or_start(&args, &client, json)).await) }).await;
+    let found = found.map_err(|signal| match args.shards.is_some() && !args.dry_run {
+        true => Failure::error(format!("{signal}; the reshard may have begun")).next(format!(
+            "run `quorate keyspace reshard {name}` with --status to find out, or with --cancel"
+        )),
+        false => signal,
+    })?;
+    let Some((old, job)) = found? else { return Ok(()) };
+    let ended = job.ended_ms.map(units::rfc3339);
+    if args.status || args.detach {
+        job.changes.iter().filter(|_| !json).for_each(|change| note(change, None));
+        let ended = ended.map(|time| format!(" (ended at {time})")).unwrap_or_default();
+        report(json, &json!({"event": "reshard", "job": job}), &format!("{}{ended}", job.message));
+        return Ok(());
+    }
+    if let Some(time) = ended.filter(|_| !json) {
+        note(&format!("no reshard is running, and the last reshard ended at {time}"), None);
+    }
+    let progress = Progress::in_phases("reshard", json);
+    let watched = interruption.guard(Box::pin(watch(&client, job, &progress, json))).await;
+    progress.finish();
+    let (client, job) = watched.map_err(|failure| {
+        let message = format!("{}; the reshard continues in the cluster", failure.message);
+        Failure { message, ..failure }
+            .next(format!("run `quorate keyspace reshard {name}` with --wait to follow it, or with --cancel"))
+    })?;
+    conclude(&client, job, old, json).await
+}
+
+/// The keyspace's contract, and the job to show or to watch. `None` if this function has printed the whole result.
+async fn find_or_start(
+    args: &Reshard,
+    client: &Client,
+    json: bool,
+) -> Result<Option<(Contract, ReshardJob)>, Failure> {
+    let name = args.name.as_str();
+    let old = selected(keyspaces(client, false).await?.0, Some(name))?[0].contract;
     let state = client.keyspace(name).reshard_state().send().await?.into_result();
     let job = match (args.shards, state.job) {
         (None, None) => {
@@ -48,12 +86,12 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
                 &json!({"event": "reshard", "job": null}),
                 &format!("keyspace {name} has had no reshard"),
             );
-            return Ok(());
+            return Ok(None);
         }
         (None, Some(job)) => job,
         (Some(shards), last) => {
             let (new, keyspace) =
-                (with_shards(old, shards, args.hash), for_long_requests(&client).keyspace(name));
+                (with_shards(old, shards, args.hash), for_long_requests(client).keyspace(name));
             let is_running = last.is_some_and(|job| job.phase.is_running());
             if (new == old || new.shards == 1 && old.shards == 1) && !is_running {
                 let event = json!({"event": "unchanged", "keyspace": name, "shards": old.shards});
@@ -62,12 +100,12 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
                     &event,
                     &format!("keyspace {name} already has {}", counted(old.shards.into(), "shard")),
                 );
-                return Ok(());
+                return Ok(None);
             }
             if args.dry_run {
-                let plan = keyspace.plan_reshard(&request(&args, shards)).send().await?.into_result();
+                let plan = keyspace.plan_reshard(&request(args, shards)).send().await?.into_result();
                 print_plan(&plan, &old.differences(&new), json);
-                return Ok(());
+                return Ok(None);
             }
             // The node refuses this too, but as unavailable, which the client would repeat until its deadline.
             if let Some(obstacle) = state.standby_obstacle.filter(|_| !args.without_standby && !is_running) {
@@ -78,27 +116,14 @@ pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
                 });
             }
             keyspace
-                .start_reshard(&request(&args, shards))
+                .start_reshard(&request(args, shards))
                 .send()
                 .await
                 .map_err(|error| refusal(error.into()))?
                 .into_result()
         }
     };
-    if args.status || args.detach {
-        job.changes.iter().filter(|_| !json).for_each(|change| note(change, None));
-        report(json, &json!({"event": "reshard", "job": job}), &job.message);
-        return Ok(());
-    }
-    let progress = Progress::in_phases("reshard", json);
-    let watched = Interruption::listen()?.guard(Box::pin(watch(&client, job, &progress, json))).await;
-    progress.finish();
-    let (client, job) = watched.map_err(|failure| {
-        let message = format!("{}; the reshard continues in the cluster", failure.message);
-        Failure { message, ..failure }
-            .next(format!("run `quorate keyspace reshard {name}` with --wait to follow it, or with --cancel"))
-    })?;
-    conclude(&client, job, old, json).await
+    Ok(Some((old, job)))
 }
 
 fn request(args: &Reshard, shards: u32) -> ReshardRequest {
@@ -119,7 +144,7 @@ fn request(args: &Reshard, shards: u32) -> ReshardRequest {
     request
 }
 
-/// The exit code of a conflict is for keys and locks.
+/// A refusal exits with 1 also if its code is `CONFLICT`, as `docs/reference/cli.md` says.
 fn refusal(failure: Failure) -> Failure {
     Failure { exit: if failure.exit == Exit::Conflict { Exit::Error } else { failure.exit }, ..failure }
 }

@@ -134,7 +134,7 @@ function jobView({ phase, progress, ended_ms, ...job }) {
   return [
     h('div.row', badge(phase, TONES[phase]), h('span.grow', withCode(sentence(job.message)))),
     job.error && h('p', withCode(sentence(job.error.next_step))),
-    phase === 'copying' && progress.pass > 0 && h('div', `${work}: ${Math.floor(done * 100)} %`, meter(done, work)),
+    phase === 'copying' && progress.rows > 0 && h('div', `${work}: ${Math.floor(done * 100)} %`, meter(done, work)),
     facts([
       ['Shards', `from ${job.from_shards} to ${job.shards}, with the hash ${job.hash}`],
       ['Started', time(job.started_ms)],
