@@ -210,7 +210,8 @@ def progress(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             assert PROGRESS.search(said) and "into 3 shards" in said and "default~" not in said, said
             equal(" left" in said, shown["progress"]["rows"] > 0)
         with in_pause(cluster, transaction, [standby]):
-            equal(cli.json(f"{RESHARD} --status")["job"]["phase"], "paused")
+            paused = cli.json(f"{RESHARD} --status")["job"]
+            assert paused["phase"] == "paused" and "--cancel" not in paused["message"], paused
         output = cli.run(f"{RESHARD} --wait")[0]
         assert re.fullmatch(rf"keyspace default has 3 shards with {KEYS} keys .* pause of [\d.]+ s\n", output), output
         wait_until("the status has no reshard", lambda: not cli.json("status").get("reshards"), WAIT_S)

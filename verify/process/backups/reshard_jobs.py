@@ -151,7 +151,7 @@ def commands(options: argparse.Namespace, folder: str, _dice: Random) -> str:
             said = reshard.ended(1)[1]
             assert "the reshard continues" in said and "--cancel" in said, said
             equal(cli.json(f"{RESHARD} --shards 3 --detach")["job"]["id"], reshard.job["id"])
-            cli.fails(f"{RESHARD} --shards 2", "is running")
+            cli.fails(f"{RESHARD} --shards 2", "a reshard of keyspace default into 3 shards is running")
             equal(cluster.admin("DELETE", f"{RESHARD_PATH}?reshard={reshard.job['id'] + 10**6}"), {"cancelled": False})
             reshard.transaction.end()
         cli.fails(f"{RESHARD} --wait", "has 3 shards", code=0)

@@ -187,7 +187,7 @@ def cancelled(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert "is paused for a reshard" in status and "is served" not in status, status
         assert "A reshard has paused" in said("plan --json")
         assert "~" not in said("keyspace list")
-        assert "is running" in said(f"{RESHARD} --shards {before + 2}", 1)
+        assert f"into {before + 1} shards is running" in said(f"{RESHARD} --shards {before + 2}", 1)
         equal([cli.json(f"{RESHARD} --cancel")["cancelled"] for _ in range(2)], [True, False])
         equal((site.keys(), shards_of(site)), ({"kept": b"x"}, before))
     return "a pause survives a restart, shows in the status and the plan, and ends by --cancel"

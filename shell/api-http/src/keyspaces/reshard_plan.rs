@@ -150,7 +150,7 @@ impl Wanted {
             disk_bytes: capacity.disk_bytes(most, *new),
             spare_bytes,
             estimated_seconds: most.copy_time(*new).as_secs(),
-            effects: effects(*new),
+            effects: [losses(&shards, request), effects(*new)].concat(),
             obstacles: certain.iter().chain(&doubtful).map(|it| it.0.clone()).chain(advised).collect(),
             silent_nodes: capacity.silent.clone(),
         };
@@ -162,8 +162,8 @@ impl Wanted {
     /// Refuses a reshard that cannot finish, or would break clients. Returns the settings of its job.
     async fn check(&self) -> Result<ReshardSettings, Problem> {
         let Wanted { name, old, new, .. } = self;
-        if self.facts.successor.as_ref().is_some_and(|(_, is_restore)| *is_restore) {
-            return Err(already_running(name));
+        if let Some((successor, true)) = &self.facts.successor {
+            return Err(running("restore", name, successor.contract.shards));
         } else if new == old || new.shards == 1 && old.shards == 1 {
             let message = format!("keyspace {name} already has {}", counted(old.shards.into(), "shard"));
             return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, "name other shards"));
@@ -204,6 +204,12 @@ impl Wanted {
     }
 }
 
+/// The refusal because of another reshard or restore, which has this number of new shards.
+fn running(work: &str, name: &str, shards: u32) -> Problem {
+    let message = format!("a {work} of keyspace {name} into {} is running", counted(shards.into(), "shard"));
+    Problem { message, ..already_running(name) }
+}
+
 fn refusal(code: ErrorCode, obstacles: Vec<Obstacle>) -> Problem {
     let (sentences, mut steps): (Vec<String>, Vec<&str>) = obstacles.into_iter().unzip();
     steps.dedup();
@@ -224,6 +230,38 @@ fn unmovable(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<Obstacle>
     })
     .map(|sentence| (sentence, "pass --drop if that data may be lost"))
     .collect()
+}
+
+/// A sentence about each kind of data that the request drops.
+fn losses(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<String> {
+    let total = |noun: &str, of: fn(&ReplicaSize) -> u64| counted(shards.iter().copied().map(of).sum(), noun);
+    // Several shards may count the same idempotency key or stream.
+    let bound = if shards.len() > 1 { "up to " } else { "" };
+    let loss = |kind: &DroppedKind| match kind {
+        DroppedKind::IdempotencyKeys => format!(
+            "dropped: {bound}{}; a retry of an earlier request takes effect again",
+            total("idempotency key", |it| it.idempotency_keys)
+        ),
+        DroppedKind::Leases => {
+            format!(
+                "dropped: {}; leased keys are missing, and all locks are free",
+                total("lease", |it| it.leases)
+            )
+        }
+        DroppedKind::Streams => format!(
+            "dropped: {bound}{}; all records and committed offsets are missing",
+            total("stream", |it| it.streams)
+        ),
+        DroppedKind::ProvisionalWrites => format!(
+            "dropped: {}; pending and held writes are never applied, and outcomes are unknown",
+            total("provisional write", |it| it.provisional_writes)
+        ),
+        DroppedKind::Reservations => format!(
+            "dropped: {}; the amounts stay subtracted from their counters",
+            total("reservation", |it| it.reservations)
+        ),
+    };
+    request.drop.iter().map(loss).collect()
 }
 
 /// An obstacle for each kind of client that would break under the new contract.
@@ -302,7 +340,9 @@ pub(super) async fn start(
         Some((job, progress)) if job.stage.is_running() => {
             match job.settings.sharding() == wanted.new.sharding() {
                 true => reshard_report::job(job, *progress),
-                false => return Err(refused(already_running(&wanted.name))),
+                false => {
+                    return Err(refused(running("reshard", &wanted.name, job.settings.sharding().shards)));
+                }
             }
         }
         _ => {

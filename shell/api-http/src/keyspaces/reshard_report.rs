@@ -42,7 +42,7 @@ pub(super) fn job(job: &ReshardJob, passes: ReshardProgress) -> api::ReshardJob 
         ),
         ReshardStage::Settling => (ReshardPhase::Preparing, copying()),
         ReshardStage::Freezing | ReshardStage::LastPass | ReshardStage::Closing => {
-            (ReshardPhase::Paused, reshards::paused(name))
+            (ReshardPhase::Paused, format!("keyspace {name} is paused for a reshard's last pass and switch"))
         }
         ReshardStage::Done => {
             let (shards, seconds) =

@@ -19,6 +19,15 @@ async fn a_reservation_refuses_a_reshard_unless_it_is_dropped() {
     assert!(refusal.contains("1 reservation cannot") && refusal.contains("--drop reservations"), "{refusal}");
     assert!(refusal.contains("next: pass --drop if") && !refusal.contains("disk"), "{refusal}");
     assert!(cluster.run(0, "keyspace reshard stock --status").await.contains("has had no reshard"));
+    for action in ["--status", "--cancel"] {
+        let unknown = cluster.run(1, &format!("keyspace reshard stokc {action}")).await;
+        assert!(unknown.contains("keyspace \"stokc\" does not exist"), "{unknown}");
+    }
+    assert!(cluster.run(0, "keyspace reshard stock --cancel").await.contains("no reshard of keyspace stock"));
+    let plan =
+        cluster.run(0, "keyspace reshard stock --shards 2 --drop reservations,streams --dry-run").await;
+    assert!(plan.contains("dropped: 1 reservation;") && plan.contains("dropped: 0 streams;"), "{plan}");
+    assert!(!plan.contains("leased keys"), "{plan}");
     let done = cluster.run(0, "keyspace reshard stock --shards 2 --drop reservations").await;
     assert!(done.contains("has 2 shards"), "{done}");
     let status = cluster.run(0, "keyspace reshard stock --status").await;

@@ -154,6 +154,7 @@ async fn cancel(client: &Client, name: &str, json: bool) -> Result<(), Failure> 
     let text = match response.cancelled {
         true => format!("cancelled the reshard of keyspace {name}; its old shards serve again"),
         false => {
+            selected(keyspaces(client, false).await?.0, Some(name))?;
             format!("no reshard of keyspace {name} is running; `quorate keyspace show {name}` has its shards")
         }
     };
