@@ -235,7 +235,7 @@ fn unmovable(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<Obstacle>
 /// A sentence about each kind of data that the request drops.
 fn losses(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<String> {
     let total = |noun: &str, of: fn(&ReplicaSize) -> u64| counted(shards.iter().copied().map(of).sum(), noun);
-    // Several shards may count the same idempotency key or stream.
+    // Several shards may count the same idempotency key. The first shard knows all streams.
     let bound = if shards.len() > 1 { "up to " } else { "" };
     let loss = |kind: &DroppedKind| match kind {
         DroppedKind::IdempotencyKeys => format!(
@@ -249,8 +249,8 @@ fn losses(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<String> {
             )
         }
         DroppedKind::Streams => format!(
-            "dropped: {bound}{}; all records and committed offsets are missing",
-            total("stream", |it| it.streams)
+            "dropped: {}; all records, offsets, jobs and schedules are missing, and sleeping runs do not wake",
+            counted(shards.first().map_or(0, |it| it.streams), "stream")
         ),
         DroppedKind::ProvisionalWrites => format!(
             "dropped: {}; pending and held writes are never applied, and outcomes are unknown",

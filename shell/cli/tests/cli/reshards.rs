@@ -45,4 +45,7 @@ async fn automatic_idempotency_keys_do_not_count_against_the_limit_of_chosen_key
     let effects = plan["effects"].to_string();
     assert!(effects.contains("revisions go backwards") && effects.contains("open and resumed"), "{effects}");
     cluster.run(0, "keyspace reshard default --shards 2").await;
+    cluster.run(0, "stream create mail --partitions 4").await;
+    let plan = cluster.run(0, "keyspace reshard default --shards 3 --drop streams --dry-run").await;
+    assert!(plan.contains("dropped: 1 stream;"), "{plan}");
 }
