@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use types::{
     GroupId, Hlc, NodeId, Role, Timing,
+    shard::split_successor,
     topology::{Conditions, ShardReplicas},
 };
 
@@ -123,6 +124,11 @@ impl NodeStatus {
     /// The Raft replicas, except those that a move adds or removes.
     pub fn settled_groups(&self) -> impl Iterator<Item = &GroupStatus> {
         self.groups.iter().filter(|group| self.remote_shard(&group.keyspace, group.shard).is_none())
+    }
+
+    /// The settled replicas, except the hidden shards of a reshard, which serve no client yet.
+    pub fn serving_groups(&self) -> impl Iterator<Item = &GroupStatus> {
+        self.settled_groups().filter(|group| split_successor(&group.keyspace).is_none())
     }
 }
 

@@ -127,7 +127,7 @@ pub(super) fn standby(status: &NodeStatus) -> Option<api::StandbyStatus> {
 /// The part of this node's status that clients and peers both get.
 pub(super) fn in_body(http: &HttpApi, status: NodeStatus) -> Status {
     let state = &http.gateway;
-    let has_leaders = status.settled_groups().all(|group| group.leader.is_some());
+    let has_leaders = status.serving_groups().all(|group| group.leader.is_some());
     let ready = has_leaders && not_ready(state, &status).is_empty();
     let mut warnings = warnings(state, Some(&status));
     // The probes leave these warnings out, since they would tell anybody which API is open.
@@ -434,14 +434,15 @@ pub(super) fn not_fit_for_traffic(
         Service::Provisional => is_degraded(shard),
         service => !service.is_stopped(),
     };
-    let shards =
-        status.shards.iter().skip(1).filter(|shard| keyspace.is_none_or(|name| shard.keyspace == name));
+    let shards = status.shards.iter().skip(1).filter(|shard| {
+        split_successor(&shard.keyspace).is_none() && keyspace.is_none_or(|name| shard.keyspace == name)
+    });
     let mut reasons = Vec::new();
     if !shards.clone().any(is_served) {
         let scope = keyspace.map(|name| format!(" of keyspace {name:?}")).unwrap_or_default();
         reasons.push(format!("this node can serve no shard{scope}"));
     }
-    let led = || status.settled_groups().filter(|group| group.leader.is_some());
+    let led = || status.serving_groups().filter(|group| group.leader.is_some());
     // A disk without room for entries cannot catch up, and clients must reach its node to delete data.
     if status.disk.room >= SpaceLevel::Following || led().next().is_none() {
         reasons.extend(state.known_members().and_then(|members| members.not_caught_up_with_leaders()));
@@ -463,12 +464,12 @@ pub(super) fn not_ready(state: &Gateway, status: &NodeStatus) -> Vec<String> {
         not_caught_up.is_none() && group.commit_index > 0 && is_brief
     };
     let mut reasons: Vec<String> =
-        status.settled_groups().filter(|group| !is_failing_over(group)).filter_map(no_leader).collect();
+        status.serving_groups().filter(|group| !is_failing_over(group)).filter_map(no_leader).collect();
     reasons.extend(members.and_then(|members| members.no_quorum_contact(status)));
     // A full disk cannot catch up, and clients must reach its node to delete data.
     reasons.extend(not_caught_up.filter(|_| status.disk_has_space));
     reasons.extend(status.groups.iter().filter_map(differs));
-    reasons.extend(status.settled_groups().filter_map(incomplete).chain(outside(state)));
+    reasons.extend(status.serving_groups().filter_map(incomplete).chain(outside(state)));
     reasons.extend(state.not_admitting());
     let started =
         status.groups.len() - 1 + status.remote_shards.len() + status.leaderless.len() + status.paxos.len();

@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use spelling::printable;
 use survey::suspects;
-use types::GroupId;
+use types::{GroupId, shard::split_successor};
 
 use super::{StatusReport, StatusResult, shard_leaders, split, statuses};
 use crate::{
@@ -133,7 +133,11 @@ impl NodeRow {
 /// The verdict on a node that serves beside its shards without a leader.
 fn partial_service(report: &StatusReport) -> Option<String> {
     let health = ClusterHealth::deserialize(&report.json["health"]).ok()?;
-    let own = report.status.groups.iter().filter(|group| group.group != GroupId::META.0);
+    let own = report
+        .status
+        .groups
+        .iter()
+        .filter(|group| group.group != GroupId::META.0 && split_successor(&group.keyspace).is_none());
     let (count, unled) = (own.clone().count(), own.filter(|group| group.leader.is_none()).count());
     let serves = report.status.disk_has_space
         && report.status.groups.iter().any(|group| group.leader.is_some())

@@ -65,7 +65,7 @@ impl Members {
     pub fn no_quorum_contact(&self, status: &NodeStatus) -> Option<String> {
         let contacts = self.contacts(status);
         let mut voter_sets = status
-            .settled_groups()
+            .serving_groups()
             .flat_map(|group| [(group, &group.voters), (group, &group.outgoing_voters)]);
         let (group, voters) = voter_sets.find(|(_, voters)| {
             !voters.is_empty() && !is_majority(voters.iter().copied(), |node| contacts.contains(&node))
