@@ -69,6 +69,15 @@ def kill_node(cluster: Cluster, node: int) -> int:
     return time.time_ns() // 10**6
 
 
+def shards_beside_probes(cluster: Cluster) -> bool:
+    """Whether the new shards exist. No probe names them, although they begin without leaders."""
+    exist = bool(new_shards(cluster))
+    for node, probe in itertools.product(cluster.founders, ("/readyz", "/servez")):
+        body = cluster.ask(node, "GET", probe)[2]
+        assert b"new shard" not in body, body
+    return exist
+
+
 def takeover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
     """The command and the leader of `meta` die in the copy. The old shard's leader, its sender, dies after the copy."""
     with BackupSite(options.binary, folder, "cluster", 3) as site:
@@ -79,7 +88,7 @@ def takeover(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         with RecordedLoad(*clients, pause_s=PAUSE_S) as load:
             wait_writes(load, cluster.founders)
             with cli.started(f"{RESHARD} --shards 4"):
-                wait_until("the new shards", lambda: new_shards(cluster), WAIT_S)
+                wait_until("the new shards", lambda: shards_beside_probes(cluster), WAIT_S)
             started, first = job(cluster), cluster.wait_leader(keyspace="meta")
             cluster.kill(first)
             cluster.wait_leader(keyspace="meta")
@@ -224,6 +233,13 @@ def over_limit(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         site.cli.fails(f"{RESHARD} --shards 1", "more idempotency keys than limits", "serves its old shards")
         site.cli.fails(f"{RESHARD} --status", "the reshard of keyspace default failed: ", "(ended at 2", code=0)
         site.cli.fails(f"{RESHARD} --wait", "the last reshard ended at 2")
+
+        def problems() -> list[str]:
+            events = cluster.admin("GET", "/v1/events")["events"]
+            return [event["message"] for event in events if event["kind"] == "reshard" and event["problem"]]
+
+        wait_until("the failure is a problem", problems, WAIT_S)
+        assert all("failure of a reshard" in message for message in problems()), problems()
         wait_until("the nodes remove the new shard", lambda: not new_shards(cluster), WAIT_S)
         equal((shards_of(site), site.keys(), job(cluster)["phase"]), (2, keys, "failed"))
     return "a reshard beyond a limit is refused before it copies, or fails as soon as its copy shows the excess"

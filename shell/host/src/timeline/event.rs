@@ -19,6 +19,8 @@ const TEXT_BYTES_MAX: usize = 240;
 const SERIES_GAP_MS_MAX: u64 = 2_000;
 /// Longest series.
 const SERIES_MS_MAX: u64 = 60_000;
+/// The word that makes an event of a reshard a problem.
+pub(super) const RESHARD_FAILURE: &str = "failure";
 
 /// The kind of an event. Its name is stored, and is part of the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,6 +167,7 @@ impl Event {
             self.kind,
             HistoryLost | NoLeader | Silent | Paused | Degraded | DiskFull | SlowLog | Damaged
         ) || self.text.ends_with(AFTER_CRASH)
+            || (self.kind == Reshard && self.text.contains(RESHARD_FAILURE))
     }
 
     /// Whether a silence or a slow link begins with this event.

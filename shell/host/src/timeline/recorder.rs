@@ -9,7 +9,7 @@ use std::{
 use node::{META_NAME, Node, NodeEvent, SpaceLevel, catalog::ReshardStage};
 use types::{GroupId, Members, NodeId, Now, Replica, Topology, topology::NodeState};
 
-use super::{Event, Kind, Timeline};
+use super::{Event, Kind, Timeline, event::RESHARD_FAILURE};
 use crate::{metrics::Metrics, peer::crosses_sides};
 
 /// Time between two samples.
@@ -242,7 +242,7 @@ impl Recorder {
                 _ if was_running == Some(false) => {}
                 ReshardStage::Done => add(now.wall_ms, "completion"),
                 ReshardStage::Cancelled => add(now.wall_ms, "cancellation"),
-                ReshardStage::Failed => add(now.wall_ms, "failure"),
+                ReshardStage::Failed => add(now.wall_ms, RESHARD_FAILURE),
                 _ => {}
             }
             self.reshards.1.insert(key, is_running);
