@@ -192,7 +192,7 @@ pub enum DroppedKind {
     IdempotencyKeys,
     /// Leased keys are missing, and all locks are free.
     Leases,
-    /// All records and committed offsets are missing.
+    /// All records, offsets, jobs and schedules are missing; unfinished runs continue once their workers start again.
     Streams,
     /// Pending and held writes are never applied, and outcomes are unknown.
     ProvisionalWrites,

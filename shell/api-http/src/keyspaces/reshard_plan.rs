@@ -249,7 +249,8 @@ fn losses(shards: &[&ReplicaSize], request: &ReshardRequest) -> Vec<String> {
             )
         }
         DroppedKind::Streams => format!(
-            "dropped: {}; all records, offsets, jobs and schedules are missing, and sleeping runs do not wake",
+            "dropped: {}; all records, offsets, jobs and schedules are missing; unfinished runs continue once their \
+             workers start again",
             counted(shards.first().map_or(0, |it| it.streams), "stream")
         ),
         DroppedKind::ProvisionalWrites => format!(

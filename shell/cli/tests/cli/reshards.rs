@@ -48,4 +48,5 @@ async fn automatic_idempotency_keys_do_not_count_against_the_limit_of_chosen_key
     cluster.run(0, "stream create mail --partitions 4").await;
     let plan = cluster.run(0, "keyspace reshard default --shards 3 --drop streams --dry-run").await;
     assert!(plan.contains("dropped: 1 stream;"), "{plan}");
+    assert!(plan.contains("schedules are missing; unfinished runs continue once their workers"), "{plan}");
 }

@@ -302,6 +302,19 @@ async fn the_sweeper_wakes_a_run_without_a_wakeup_and_the_metrics_count_runs() {
     let wakeup = json!({"stream": "_runs.order", "partition": 0, "offset": 1});
     let cancel = order.in_keyspace("groups/_runs.order/jobs/cancel");
     assert_eq!(accepted(&node, Method::POST, &cancel, wakeup).await["changed"], true);
+
+    accepted(&node, Method::PUT, "/v1/keyspaces/moved", json!({})).await;
+    let moved = Function { keyspace: "moved", ..order };
+    moved.post("start", json!({"runs": [{"id": "dropped"}]})).await;
+    let reshard = json!({"shards": 2, "drop": ["streams"], "force": true});
+    accepted(&node, Method::POST, &moved.in_keyspace("reshard/start"), reshard).await;
+    until("the reshard has dropped the queue", async || {
+        send(&node, Method::GET, &moved.in_keyspace("reshard"), Value::Null).await.1["job"]["phase"] == "done"
+    })
+    .await;
+    let declared = accepted(&node, Method::PUT, &moved.in_keyspace("functions/order"), Value::Null).await;
+    assert_eq!(declared["created"], true);
+    assert_eq!(moved.claim("dropped").await.1["verdict"], "continue");
     assert_eq!(order.claim("lost").await.1["verdict"], "continue");
 
     let lines = [
