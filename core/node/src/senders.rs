@@ -2,14 +2,18 @@
 //!
 //! A piece borrows a sender, works on another thread, and returns it. The node takes each view together with the store's
 //! notes, and gives both to the sender at once, so a failed piece loses neither. A sender ends with its successor.
+//!
+//! Guarantee G-DEADLINE: the new shards convert deadlines by the clock of the sender's replica, and a correction of that
+//! clock dirties no key. A sender therefore waits for a clock that is up to date, and fails if it is corrected.
 
 use std::collections::BTreeMap;
 
 use keyspace::{
+    clock, program,
     reshard::passes::{PassError, PassKind, Sender, SenderSetup, SourceView, is_tracked},
     restore::FreezeRow,
 };
-use storage::{ReadRows, Store};
+use storage::{ReadRows, Store, StoreError};
 use types::{ErrorCode, GroupId, Now, Problem, shard::successor_name};
 
 pub use crate::shard_contents::ShardContents;
@@ -17,6 +21,8 @@ use crate::{catalog::reshard_steps::is_over, directory::Directory, raft::RaftGro
 
 /// Most memory for the notes of one shard, in bytes: about three million changed rows.
 const NOTES_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// Most time that the clock of a sender's replica may lack, in milliseconds. The copied deadlines are later by as much.
+const CLOCK_LAG_MS_MAX: u64 = 500;
 
 /// The work that a sender begins, unless it has unfinished work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,15 +119,39 @@ fn not_yet(message: &str) -> Problem {
     Problem::not_applied(ErrorCode::Unavailable, message.to_owned(), "repeat the request at this node")
 }
 
-/// The senders of a node, by their old shards. Each has the first group of its successor.
+/// Whether a replica has deadlines, and its clock has lost time that its applied entries do not make up for, as after a
+/// start. The time of day has reached `reached_ms`.
+fn is_clock_behind(
+    store: &Store,
+    group: GroupId,
+    clock_ms: u64,
+    reached_ms: u64,
+) -> Result<bool, StoreError> {
+    let totals = program::totals(store, group)?;
+    let wall_ms = clock::deadline_clock(store, group)?.and_then(|it| it.wall_ms_at(clock_ms));
+    Ok(totals.deadlines + totals.expiring_hashes > 0
+        && wall_ms.is_some_and(|wall_ms| reached_ms.saturating_sub(wall_ms) > CLOCK_LAG_MS_MAX))
+}
+
+/// The sender of an old shard.
+#[derive(Debug)]
+struct ShardSender {
+    /// The first group of its successor.
+    successor: GroupId,
+    /// The lead of the clock of deadlines in its first view.
+    lead_ms: u64,
+    slot: Shared<Slot>,
+}
+
+/// The senders of a node, by their old shards.
 #[derive(Debug, Default)]
-pub(crate) struct Senders(BTreeMap<GroupId, (GroupId, Shared<Slot>)>);
+pub(crate) struct Senders(BTreeMap<GroupId, ShardSender>);
 
 impl Senders {
     /// Ends the senders of the reshards that are over.
     pub fn follow(&mut self, directory: &Directory, store: &mut Store) {
-        self.0.retain(|group, (successor, _)| {
-            let is_running = directory.successors().any(|(_, own)| own.group == *successor);
+        self.0.retain(|group, sender| {
+            let is_running = directory.successors().any(|(_, own)| own.group == sender.successor);
             if !is_running {
                 store.end_notes(*group);
             }
@@ -129,10 +159,11 @@ impl Senders {
         });
     }
 
-    /// Lends the sender of a replica that can be read, with the work of an order.
+    /// Lends the sender of a replica that can be read, with the work of an order. The time of day has reached
+    /// `reached_ms`.
     pub fn lend(
         &mut self,
-        now: Now,
+        (now, reached_ms): (Now, u64),
         (directory, raft, store): (&Directory, &RaftGroups, &mut Store),
         group: GroupId,
         order: &PassOrder,
@@ -151,15 +182,23 @@ impl Senders {
         let clock_ms = replica.replica_clock_ms(now.mono_ms);
         let witness = successor.groups().find(|new| raft.get(*new).is_some());
         let contents = ShardContents::of(store, group, witness).map_err(unreadable)?;
-        let slot = match self.0.get(&group) {
-            Some((_, slot)) => slot.clone(),
+        // The work of the pause follows such passes, and must not wait.
+        if order.goal == PassGoal::CatchUp
+            && is_clock_behind(store, group, clock_ms, reached_ms).map_err(unreadable)?
+        {
+            return Err(not_yet("the clock of this node's replica has not made up for an outage yet"));
+        }
+        let lead_ms = clock::of_deadlines(store, group, 0).map_err(unreadable)?;
+        let (first_lead_ms, slot) = match self.0.get(&group) {
+            Some(sender) => (sender.lead_ms, sender.slot.clone()),
             None if order.goal == PassGoal::CatchUp => {
                 let view = SourceView::take(store, group, now, clock_ms).map_err(unreadable)?;
                 store.take_notes(group, NOTES_BYTES_MAX, is_tracked);
                 let sender =
                     Sender::new(order.setup, view, old.contract.sharding(), successor.contract.sharding());
                 let slot = Shared::new(Slot::Idle(Box::new(sender)));
-                self.0.entry(group).or_insert((successor.group, slot)).1.clone()
+                self.0.insert(group, ShardSender { successor: successor.group, lead_ms, slot: slot.clone() });
+                (lead_ms, slot)
             }
             None => return Err(failure(&PassError::Outdated("it has restarted, or has sent no pass"))),
         };
@@ -173,6 +212,9 @@ impl Senders {
             }
         })?;
         let mut loan = SenderLoan { slot, sender: Some(sender), successor: name, clock_ms, contents };
+        if lead_ms.saturating_sub(first_lead_ms) > CLOCK_LAG_MS_MAX {
+            return Err(loan.fail(PassError::Outdated("the shard's clock has lost time in an outage")));
+        }
         let progress = loan.sender().progress();
         let is_last = matches!(progress.kind, PassKind::Last | PassKind::Close);
         match order.goal {

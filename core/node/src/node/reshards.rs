@@ -34,7 +34,13 @@ impl Node {
             let message = "this node's replica is installing a snapshot";
             return Err(Problem::not_applied(ErrorCode::Unavailable, message, "retry, or use another node"));
         }
-        self.senders.lend(now, (&self.directory, &self.engines.raft, self.disk.lend().0), group, order)
+        let reached_ms = self.reached_wall_ms(now).unwrap_or(now.wall_ms);
+        self.senders.lend(
+            (now, reached_ms),
+            (&self.directory, &self.engines.raft, self.disk.lend().0),
+            group,
+            order,
+        )
     }
 
     /// The reshards and restores that have new shards, by this node's replica of the meta group.

@@ -20,7 +20,7 @@ fn started(size: u64) -> Cluster {
 }
 
 /// Stops all nodes for this time, and returns the next leader.
-fn outage(cluster: &mut Cluster, outage_ms: u64) -> NodeId {
+pub fn outage(cluster: &mut Cluster, outage_ms: u64) -> NodeId {
     let nodes = Vec::from_iter(cluster.machines.keys().copied());
     let disks = Vec::from_iter(nodes.into_iter().map(|node| (node, cluster.kill(node))));
     cluster.now.mono_ms += outage_ms;

@@ -21,6 +21,7 @@ use types::{
 };
 
 use super::{
+    expiry_times::outage,
     keyspaces::{call, created},
     recovery::recover,
 };
@@ -181,6 +182,79 @@ fn a_reshard_ends_although_the_leader_of_the_meta_group_is_killed_in_any_stage()
         cluster.run_ms(2_000);
         assert!(has_key(&mut cluster, at, "k"));
     }
+}
+
+/// A cluster whose key and field expire at the returned time, with a reshard that has sent nothing.
+fn reshard_with_expiries() -> (Cluster, Reshard, u64) {
+    let mut cluster = Cluster::new(3, Limits { log_bytes_per_checkpoint: 16 * 1024, ..Limits::default() });
+    let at = cluster.elect();
+    let ends_ms = cluster.now.mono_ms + 3_600_000;
+    cluster.redis(at, "SET k v PX 3600000; HSET h f 1; HPEXPIRE h 3600000 FIELDS 1 f");
+    cluster.run_ms(100);
+    // This value causes a checkpoint, so a restarted replica has the expiries before it hears of a leader.
+    cluster.call(at, put("large", &"v".repeat(32 * 1024))).unwrap();
+    cluster.run_ms(100);
+    let mut reshard = Reshard::start(&mut cluster, at, 1);
+    reshard.run_to(&mut cluster, ReshardStage::Copying);
+    (cluster, reshard, ends_ms)
+}
+
+/// Ends that reshard, and checks the expiries in the new shard. Here, a batch may wait 5 s for that shard's leader.
+#[track_caller]
+fn check_expiries(mut cluster: Cluster, reshard: Reshard, ends_ms: u64) {
+    let at = reshard.at;
+    reshard.switch(&mut cluster);
+    for command in ["PTTL k", "HPTTL h FIELDS 1 f"] {
+        let reply = cluster.redis(at, command);
+        let told_ms: u64 = reply.rsplit(':').next().and_then(|it| it.parse().ok()).expect("it expires");
+        let left_ms = ends_ms - cluster.now.mono_ms;
+        assert!((left_ms - 1..=left_ms + 5_000).contains(&told_ms), "{command}: {told_ms}, not {left_ms}");
+    }
+}
+
+#[test]
+fn a_sender_that_begins_right_after_an_outage_postpones_no_expiry() {
+    let (mut cluster, reshard, ends_ms) = reshard_with_expiries();
+    let job = reshard.job(&cluster);
+    let sender = job.senders[0];
+    // The sender's replica does not learn of the lost time before its first order.
+    cluster.deaf = Some((sender, cluster.group()));
+    outage(&mut cluster, 600_000);
+    cluster.run_ms(2_000);
+    let now_ms = cluster.now.mono_ms;
+    let orders = SenderDuty::new(&job, sender, (now_ms, 256), now_ms).unwrap().orders(now_ms);
+    let early = work(&mut cluster, sender, &orders[0]);
+    cluster.deaf = None;
+    check_expiries(cluster, reshard, ends_ms);
+    assert!(early.unwrap_err().message.contains("has not made up for an outage"));
+}
+
+#[test]
+fn an_outage_in_the_pause_postpones_no_expiry() {
+    for stage in [ReshardStage::LastPass, ReshardStage::Closing] {
+        let (mut cluster, mut reshard, ends_ms) = reshard_with_expiries();
+        reshard.run_to(&mut cluster, stage);
+        outage(&mut cluster, 600_000);
+        cluster.run_ms(2_000);
+        check_expiries(cluster, reshard, ends_ms);
+    }
+}
+
+#[test]
+fn a_reshard_begins_again_if_the_clock_of_its_sender_is_set_back() {
+    let (mut cluster, mut reshard, ends_ms) = reshard_with_expiries();
+    let sender = reshard.run_to(&mut cluster, ReshardStage::Comparing).senders[0];
+    // One of the restarted nodes leads next, and continues from its stored stamp.
+    cluster.deaf = Some((sender, cluster.group()));
+    let others = (0..3).map(NodeId).filter(|node| *node != sender);
+    let disks = Vec::from_iter(others.map(|node| (node, cluster.kill(node))));
+    cluster.run_ms(10_000);
+    disks.into_iter().for_each(|(node, files)| cluster.boot(node, files));
+    cluster.elect();
+    cluster.deaf = None;
+    cluster.run_ms(2_000);
+    assert_eq!(reshard.run_to(&mut cluster, ReshardStage::Done).attempt, 2);
+    check_expiries(cluster, reshard, ends_ms);
 }
 
 #[test]
