@@ -18,11 +18,9 @@ use types::{
 
 use crate::{calls::NodeCalls, pacing::Pacing};
 
-/// Most changes of a server's batch. Clients' writes wait while a replica applies one.
+/// Most changes of a server's batch. Clients' writes wait while a replica applies one. Half of this number did not
+/// lower their p99, and doubled the time of a copy, since each batch waits for a sync.
 pub const BATCH_CHANGES: usize = 256;
-/// Size of a batch that yields to clients, in percent of the largest. Smaller batches delay a write less, but each costs
-/// as much as one more write.
-const YIELDING_BATCH_PERCENT: usize = 50;
 /// Most rows that a sender visits between two pauses. They take about as long as one write.
 const ROWS_PER_ROUND: u64 = 1_024;
 /// Time after which a batch with expiries is sent again with the present clock. G-DEADLINE allows a delay of 1 s.
@@ -38,7 +36,7 @@ pub struct PassBudget {
     /// The deadline of its batches.
     pub deadline: Duration,
     /// Whether all new shards get batches at once, without pauses. Otherwise the sender yields to clients: about one
-    /// smaller batch is in flight, and pauses follow it.
+    /// batch is in flight, and pauses follow it.
     pub is_urgent: bool,
 }
 
@@ -52,7 +50,6 @@ pub fn continue_pass<'a>(
     budget: PassBudget,
 ) -> BoxFuture<'a, Result<(), Problem>> {
     Box::pin(async move {
-        loan.sender().limit_batches(if budget.is_urgent { 100 } else { YIELDING_BATCH_PERCENT });
         let mut pass = PassWork { node, loan, budget, pacing: Pacing::default() };
         while !pass.is_done() {
             let begun = node.now();

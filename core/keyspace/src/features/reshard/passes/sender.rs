@@ -83,13 +83,6 @@ pub struct SenderProgress {
     pub is_compared: bool,
 }
 
-/// The size of a full batch.
-#[derive(Clone, Copy, Debug, Default)]
-struct BatchSize {
-    changes: usize,
-    bytes: usize,
-}
-
 /// The changes for one new shard.
 #[derive(Debug, Default)]
 struct Outbox {
@@ -101,7 +94,8 @@ struct Outbox {
     filling_bytes: usize,
     /// The size of all changes of the sender's current work.
     work_bytes: u64,
-    full: BatchSize,
+    /// Most changes of a batch.
+    batch_changes: usize,
     /// The digest that the shard has after all these changes.
     digest: u128,
     /// The part of that digest for idempotency records that the old shard no longer has, less the digest of those that
@@ -114,7 +108,7 @@ struct Outbox {
 impl Outbox {
     fn push(&mut self, change: PassChange) {
         let bytes = stream::encoded_bytes(&change);
-        if self.filling.len() >= self.full.changes || self.filling_bytes + bytes > self.full.bytes {
+        if self.filling.len() >= self.batch_changes || self.filling_bytes + bytes > BATCH_BYTES {
             self.flush();
         }
         self.filling_bytes += bytes;
@@ -125,7 +119,7 @@ impl Outbox {
     fn flush(&mut self) {
         let changes = std::mem::take(&mut self.filling);
         let bytes = std::mem::take(&mut self.filling_bytes);
-        let percent = (100 * changes.len() / self.full.changes).max(100 * bytes / self.full.bytes);
+        let percent = (100 * changes.len() / self.batch_changes).max(100 * bytes / BATCH_BYTES);
         self.complete.extend((!changes.is_empty()).then_some((changes, percent)));
     }
 }
@@ -134,7 +128,6 @@ impl Outbox {
 #[derive(Debug)]
 pub struct Sender {
     id: u64,
-    largest_batch: BatchSize,
     images: Images,
     copies: RecordCopies,
     view: SourceView,
@@ -157,10 +150,8 @@ impl Sender {
         let SenderSetup { id, dropped, batch_changes } = setup;
         let streams = StreamSource::new(view.group, from.shards, to.shards);
         let earlier_pause = Some(view.freeze).filter(|row| !row.is_frozen);
-        let full = BatchSize { changes: batch_changes, bytes: BATCH_BYTES };
         Sender {
             id,
-            largest_batch: full,
             images: Images { from, to, dropped, streams, earlier_pause },
             copies: RecordCopies::new(view.group, from),
             open_ms: earlier_pause.map_or(0, |_| view.clock_ms),
@@ -168,7 +159,7 @@ impl Sender {
             old: None,
             walk: Walk::default(),
             unplanned: Some(BTreeSet::new()),
-            outboxes: (0..to.shards).map(|_| Outbox { full, ..Outbox::default() }).collect(),
+            outboxes: (0..to.shards).map(|_| Outbox { batch_changes, ..Outbox::default() }).collect(),
             keys: 0,
             progress: SenderProgress {
                 kind: PassKind::First,
@@ -231,14 +222,6 @@ impl Sender {
     /// Takes old shard 0's answer to [`stream::Query::Clock`].
     pub fn follow_stream_clock(&mut self, first_shard_ms: u64) -> Result<(), StoreError> {
         self.images.streams.follow_clock(self.view.rows(), first_shard_ms)
-    }
-
-    /// Limits the next batches to this part of their largest size, in percent.
-    pub fn limit_batches(&mut self, percent: usize) {
-        let part = |size: usize| (size * percent / 100).clamp(1, size);
-        let full =
-            BatchSize { changes: part(self.largest_batch.changes), bytes: part(self.largest_batch.bytes) };
-        self.outboxes.iter_mut().for_each(|outbox| outbox.full = full);
     }
 
     /// Whether the current work is shorter with a [witness](Sender::set_witness).
