@@ -9,8 +9,8 @@ use types::Contract;
 
 /// Approximate disk space of a key, besides its name and its value.
 const ROW_DISK_BYTES: u64 = 128;
-/// Rows, and bytes, that a reshard copies in a second on three nodes that share two processors.
-const COPIED_PER_S: (u64, u64) = (60_000, 50 * 1024 * 1024);
+/// Rows, and bytes, that a reshard copies in a second beside clients, on three nodes that share two processors.
+const COPIED_PER_S: (u64, u64) = (15_000, 50 * 1024 * 1024);
 
 /// The data of a keyspace.
 #[derive(Clone, Copy, Debug)]
