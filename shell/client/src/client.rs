@@ -24,6 +24,7 @@ use crate::{
     outgoing::{Class, Outgoing},
     policy::{Attempt, BreakerState, Counters, Gather, Policies, Repeat, Settings},
     routing::Routes,
+    runs::OpenPolls,
     transaction::Turns,
     wire::{
         AttemptError, Endpoint, FailedAttempt, RemoteProblem, Reply, Request, SESSION_HEADER, Transport,
@@ -65,6 +66,7 @@ pub(crate) struct ClientState {
     /// The zone of this process.
     pub(crate) zone: OnceLock<String>,
     pub(crate) reads: Mutex<SharedReads>,
+    pub(crate) polls: Mutex<OpenPolls>,
     pub(crate) routes: Mutex<Routes>,
     /// Whether a degraded response has recently started a search for a node with a leader.
     pub(crate) searching: AtomicBool,
@@ -161,6 +163,7 @@ impl Client {
             session: Arc::default(),
             zone: OnceLock::new(),
             reads: Mutex::default(),
+            polls: Mutex::default(),
             routes: Mutex::default(),
             searching: AtomicBool::new(false),
             is_following: AtomicBool::new(false),
@@ -306,6 +309,12 @@ impl Client {
         Arc::get_mut(&mut shared).expect("a new client has no clones").session =
             Arc::clone(&self.shared.session);
         Ok(Client { shared, ..self.clone() })
+    }
+
+    /// Whether a clone of this client gives its requests the same headers.
+    pub(crate) fn has_options_of(&self, other: &Client) -> bool {
+        let Client { shared: _, trace, explicit, name, wants_phases } = other;
+        (&self.trace, &self.explicit, &self.name, &self.wants_phases) == (trace, explicit, name, wants_phases)
     }
 
     pub(crate) fn count(&self, count: impl FnOnce(&mut Counters)) {

@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::future::{join, join_all};
 use quorate::{
-    Client, Error, Keyspace, Settings,
+    Client, Code, Error, Keyspace, Settings,
     jobs::Job,
     runs::{Function, NewRun, ResultError, Run, RunError, RunState},
     testing::Server,
@@ -47,6 +47,7 @@ async fn runs_continue_and_repeat_no_recorded_step() {
         a_stale_job_fails_its_step(&server, &shop).await;
         a_cancellation_reaches_a_running_step(&shop).await;
         waits_for_results_starve_no_worker(&server, &shop).await;
+        simultaneous_waits_share_polls(&server, &shop).await;
     };
     tokio::time::timeout(PATIENCE, all).await.expect("the test ends in time");
 }
@@ -295,10 +296,11 @@ async fn a_cancellation_reaches_a_running_step(shop: &Keyspace) {
     assert!(worked.is_ok() && matches!(result, Err(ResultError::Cancelled(_))), "{worked:?}, {result:?}");
 }
 
+async fn echo(_: Run, id: String) -> Result<String, RunError> {
+    Ok(id)
+}
+
 async fn waits_for_results_starve_no_worker(server: &Server, shop: &Keyspace) {
-    async fn echo(_: Run, id: String) -> Result<String, RunError> {
-        Ok(id)
-    }
     let (ids, mut settings) = (["a", "b", "c", "d"], Settings::default());
     (settings.bulkhead.max, settings.bulkhead.waiting_max) = (4, 0);
     let client = Client::with([server.endpoint()], settings).unwrap();
@@ -306,12 +308,39 @@ async fn waits_for_results_starve_no_worker(server: &Server, shop: &Keyspace) {
     for id in ids {
         start(&echoes, id, id).await;
     }
-    let waits = join_all(ids.map(|id| echoes.result::<String>(id)));
+    // Clients with different names share no poll.
+    let named = ids.map(|id| (client.named(id).unwrap().keyspace(shop.name()).function("echo"), id));
+    let waits = join_all(named.iter().map(|(function, id)| function.result::<String>(id)));
     let working = async {
+        // The waits yield once before they send their polls.
+        tokio::task::yield_now().await;
         assert!(echoes.results(&["a"], Duration::ZERO).await.is_err(), "the waits fill their bulkhead");
         echoes.worker().until_idle().run(echoes.handler(echo), pending::<()>()).await.unwrap();
     };
     let (results, ()) = join(waits, working).await;
     assert_eq!(Vec::from_iter(results.into_iter().map(Result::unwrap)), ids);
     assert_eq!(client.counters().crowded_out, 1);
+}
+
+async fn simultaneous_waits_share_polls(server: &Server, shop: &Keyspace) {
+    let (ids, echoes) =
+        (Vec::from_iter((0..2_000).map(|number| format!("run-{number}"))), shop.function("echoes"));
+    for some in ids.chunks(100) {
+        echoes.start_many(some.iter().map(|id| NewRun::new(id, id).unwrap())).await.unwrap();
+    }
+    // The bulkhead has no room for a poll for each wait.
+    let mut settings = Settings::default();
+    (settings.bulkhead.max, settings.bulkhead.waiting_max) = (500, 0);
+    let client = Client::with([server.endpoint()], settings).unwrap();
+    let awaited = client.keyspace(shop.name()).function("echoes");
+    let waits = join_all(ids.iter().map(|id| awaited.result::<String>(id)));
+    let working = echoes.worker().concurrency(200).until_idle().run(echoes.handler(echo), pending::<()>());
+    let (missing, (results, worked)) = join(awaited.result::<String>("absent"), join(waits, working)).await;
+    worked.unwrap();
+    assert!(
+        matches!(&missing, Err(ResultError::Call(error)) if error.code() == Code::KeyNotFound),
+        "{missing:?}"
+    );
+    assert_eq!(Vec::from_iter(results.into_iter().map(Result::unwrap)), ids);
+    assert_eq!(client.counters().crowded_out, 0);
 }

@@ -12,16 +12,13 @@ use super::{
     error::{from_json, to_json},
 };
 use crate::{
-    Applied, Code, Error, Keyspace, ReadCall, TraceContext, WriteCall, answers,
+    Error, Keyspace, ReadCall, TraceContext, WriteCall, answers,
     api::runs as bodies,
     calls::Parser,
     client::Answer,
     outgoing::{Class, Outgoing, WAIT_MAX, encode},
     streams::milliseconds,
 };
-
-/// The wait of one request for a result. Proxies commonly end a silent request after a minute.
-const RESULT_WAIT: Duration = Duration::from_secs(30);
 
 /// A durable function. It is cheap to clone.
 #[derive(Clone, Debug)]
@@ -106,27 +103,19 @@ impl Function {
     }
 
     /// Waits for the end of a run, and returns its result. The wait is safe to cancel, for example with a timeout.
-    /// Each wait takes a connection, and counts toward the limit of 1,024 polls, so await many runs with
-    /// [`Function::results`]. Workers have limits of their own.
+    ///
+    /// Waits that begin at the same time share a poll for up to 100 runs, if they have the same function and clones of
+    /// one client with equal options. A later wait begins another poll at once. Each poll takes a connection, and counts
+    /// toward the limit of 1,024 polls. Workers have limits of their own.
     ///
     /// # Errors
     /// If the run has failed, was cancelled or does not exist, or if the cluster does not respond.
     pub async fn result<T: DeserializeOwned>(&self, id: &str) -> Result<T, ResultError> {
-        loop {
-            let mut results = self.results(&[id], RESULT_WAIT).await?;
-            if !results.missing.is_empty() {
-                let detail = format!("function {} has no run {id:?}", self.name);
-                let next_step = "check the ID; an ended run is deleted after its retention";
-                return Err(Error::new(Code::KeyNotFound, Applied::NotApplied, detail, next_step).into());
-            }
-            let Some(ended) = results.runs.pop() else { continue };
-            return match ended.run.state {
-                RunState::Completed => {
-                    Ok(from_json("the result", ended.result.as_deref().unwrap_or("null"))?)
-                }
-                RunState::Cancelled => Err(ResultError::Cancelled(Box::new(ended.run))),
-                _ => Err(ResultError::Failed(Box::new(ended.run))),
-            };
+        let ended = self.ended(id).await?;
+        match ended.run.state {
+            RunState::Completed => Ok(from_json("the result", ended.result.as_deref().unwrap_or("null"))?),
+            RunState::Cancelled => Err(ResultError::Cancelled(Box::new(ended.run))),
+            _ => Err(ResultError::Failed(Box::new(ended.run))),
         }
     }
 
@@ -147,7 +136,7 @@ impl Function {
     /// Reads a run's status.
     ///
     /// # Errors
-    /// [`Code::KeyNotFound`] if the run does not exist.
+    /// [`Code::KeyNotFound`](crate::Code::KeyNotFound) if the run does not exist.
     pub async fn status(&self, id: &str) -> Result<RunStatus, Error> {
         Ok(self.page_of_steps(id, None).await?.run)
     }
@@ -155,7 +144,7 @@ impl Function {
     /// Reads a run with its values, and all its steps in the order of their records.
     ///
     /// # Errors
-    /// [`Code::KeyNotFound`] if the run does not exist.
+    /// [`Code::KeyNotFound`](crate::Code::KeyNotFound) if the run does not exist.
     pub async fn show(&self, id: &str) -> Result<RunDetails, Error> {
         let mut details = self.page_of_steps(id, None).await?;
         while let Some(after) = details.next.take() {

@@ -8,11 +8,13 @@ mod execution;
 mod function;
 mod handler;
 mod outbox;
+mod polls;
 mod run;
 mod step;
 
 pub use error::{ResultError, RunError};
 pub use function::{Function, NewRun};
+pub(crate) use polls::OpenPolls;
 pub use run::{Child, Run};
 pub use step::{Step, StepCall};
 
