@@ -18,8 +18,8 @@ use types::{
 
 use crate::{calls::NodeCalls, pacing::Pacing};
 
-/// Most changes of a server's batch. Clients' writes wait while a replica applies one. Half of this number did not
-/// lower their p99, and doubled the time of a copy, since each batch waits for a sync.
+/// Most changes of a server's batch. Clients' writes wait while a replica applies one. Each batch takes a commit, so
+/// smaller batches lengthen the copy.
 pub const BATCH_CHANGES: usize = 256;
 /// Most rows that a sender visits between two pauses. They take about as long as one write.
 const ROWS_PER_ROUND: u64 = 1_024;
