@@ -19,8 +19,6 @@ const TEXT_BYTES_MAX: usize = 240;
 const SERIES_GAP_MS_MAX: u64 = 2_000;
 /// Longest series.
 const SERIES_MS_MAX: u64 = 60_000;
-/// The word that makes an event of a reshard a problem.
-pub(super) const RESHARD_FAILURE: &str = "failure";
 
 /// The kind of an event. Its name is stored, and is part of the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +108,9 @@ pub struct Event {
     /// Whether [`Kind::Paused`] stands for a slow link, and [`Kind::Heard`] for its end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_link: bool,
+    /// Whether [`Kind::Reshard`] stands for a reshard's failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_failure: bool,
 }
 
 impl Event {
@@ -131,6 +132,7 @@ impl Event {
             has_more: false,
             shard_bits: Vec::new(),
             is_link: false,
+            is_failure: false,
         }
     }
 
@@ -167,7 +169,7 @@ impl Event {
             self.kind,
             HistoryLost | NoLeader | Silent | Paused | Degraded | DiskFull | SlowLog | Damaged
         ) || self.text.ends_with(AFTER_CRASH)
-            || (self.kind == Reshard && self.text.contains(RESHARD_FAILURE))
+            || self.is_failure
     }
 
     /// Whether a silence or a slow link begins with this event.

@@ -9,7 +9,7 @@ use std::{
 use node::{META_NAME, Node, NodeEvent, SpaceLevel, catalog::ReshardStage};
 use types::{GroupId, Members, NodeId, Now, Replica, Topology, topology::NodeState};
 
-use super::{Event, Kind, Timeline, event::RESHARD_FAILURE};
+use super::{Event, Kind, Timeline};
 use crate::{metrics::Metrics, peer::crosses_sides};
 
 /// Time between two samples.
@@ -224,25 +224,25 @@ impl Recorder {
         }
         let (_, before) = std::mem::replace(&mut self.reshards, (node.facts_revision(), BTreeMap::new()));
         for job in node.reshard_jobs() {
-            let add = |at_ms: u64, what: &str| {
+            let add = |at_ms: u64, what: &str, is_failure: bool| {
                 let text = format!(
                     "learned of the {what} of a reshard from {} to {} shards in",
                     job.from_shards, job.settings.shards
                 );
-                self.timeline
-                    .add(Event::new(at_ms, Kind::Reshard, text).in_shard(&job.keyspace, GroupId::META));
+                let event = Event::new(at_ms, Kind::Reshard, text).in_shard(&job.keyspace, GroupId::META);
+                self.timeline.add(Event { is_failure, ..event });
             };
             let (key, is_running) = ((job.keyspace.clone(), job.id), job.stage.is_running());
             // An earlier run of the node has recorded the reshards that the first sample finds.
             let was_running = before.get(&key).copied().or(self.last.is_none().then_some(is_running));
             if was_running.is_none() {
-                add(job.started_ms.min(now.wall_ms), "start");
+                add(job.started_ms.min(now.wall_ms), "start", false);
             }
             match job.stage {
                 _ if was_running == Some(false) => {}
-                ReshardStage::Done => add(now.wall_ms, "completion"),
-                ReshardStage::Cancelled => add(now.wall_ms, "cancellation"),
-                ReshardStage::Failed => add(now.wall_ms, RESHARD_FAILURE),
+                ReshardStage::Done => add(now.wall_ms, "completion", false),
+                ReshardStage::Cancelled => add(now.wall_ms, "cancellation", false),
+                ReshardStage::Failed => add(now.wall_ms, "failure", true),
                 _ => {}
             }
             self.reshards.1.insert(key, is_running);
