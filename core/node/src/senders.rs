@@ -16,7 +16,7 @@ use keyspace::{
 use storage::{ReadRows, Store, StoreError};
 use types::{ErrorCode, GroupId, Now, Problem, shard::successor_name};
 
-pub use crate::shard_contents::ShardContents;
+pub use crate::api::catalog::ShardContents;
 use crate::{catalog::reshard_steps::is_over, directory::Directory, raft::RaftGroups, tasks::Shared};
 
 /// Most memory for the notes of one shard, in bytes: about three million changed rows.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyspace::idempotency::Summary;
 use types::{
     Contract, GroupId, NodeId, Topology,
     contract::Changes,
@@ -134,24 +135,35 @@ pub struct ClusterTotals {
 pub struct ShardSize {
     /// Its revision.
     pub revision: u64,
-    /// Number of its keys.
-    pub keys: u64,
     /// Size of its keys, values and records of streams.
     pub bytes: u64,
     /// The part of that size for the records of streams.
     pub stream_bytes: u64,
-    /// Number of its idempotency keys.
+    /// The numbers of its keys and its other data.
+    pub contents: ShardContents,
+}
+
+/// The numbers of a replica's data, for the kinds that an operator can drop, and the size of its notes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShardContents {
+    /// The keys.
+    pub keys: u64,
+    /// The idempotency records.
     pub idempotency_keys: u64,
-    /// Number of those that are not automatic.
+    /// Those of them whose keys the clients have chosen.
     pub chosen_idempotency_keys: u64,
-    /// Number of the leases whose home it is.
+    /// The leases whose home is this shard.
     pub leases: u64,
-    /// Number of its streams.
+    /// The streams.
     pub streams: u64,
-    /// Number of the outcomes of its provisional writes, and of this node's writes without an outcome.
+    /// The outcomes of provisional writes, and this node's writes without an outcome.
     pub provisional_writes: u64,
-    /// Number of its reservations.
+    /// The reservations.
     pub reservations: u64,
+    /// The memory of the notes for the next pass, in percent of its limit.
+    pub notes_percent: u64,
+    /// The idempotency records that a new shard on this node has so far; `None` without such a shard.
+    pub received: Option<Summary>,
 }
 
 /// The new contract of a keyspace.

@@ -28,12 +28,13 @@ use super::{
 use crate::{
     api::{
         Op, Reply,
-        catalog::{CatalogAnswer, ClusterTotals, KeyspaceInfo, ReshardFacts, ReshardOp, ShardSize},
+        catalog::{
+            CatalogAnswer, ClusterTotals, KeyspaceInfo, ReshardFacts, ReshardOp, ShardContents, ShardSize,
+        },
         reshard::{ReshardJob, ReshardStage},
     },
     directory::{Lineage, TERMS_SKIPPED},
     placer,
-    shard_contents::ShardContents,
     tasks::{LocalState, Task},
 };
 
@@ -212,18 +213,7 @@ fn facts_of(
 fn shard_size(store: &Store, group: GroupId) -> Result<ShardSize, StoreError> {
     let GroupState { revision, bytes, .. } = store.state(group);
     let (contents, stream_bytes) = (ShardContents::of(store, group, None)?, store.segment_bytes(group));
-    Ok(ShardSize {
-        revision,
-        keys: contents.keys,
-        bytes: bytes + stream_bytes,
-        stream_bytes,
-        idempotency_keys: contents.idempotency_keys,
-        chosen_idempotency_keys: contents.chosen_idempotency_keys,
-        leases: contents.leases,
-        streams: contents.streams,
-        provisional_writes: contents.provisional_writes,
-        reservations: contents.reservations,
-    })
+    Ok(ShardSize { revision, bytes: bytes + stream_bytes, stream_bytes, contents })
 }
 
 /// Drafts the removal of a successor's record, and of the placements of the shards that begin with the group `ended`.

@@ -29,15 +29,15 @@ impl AccessState {
         let size = |(&shard, size): (&u32, &ShardSize)| ReplicaSize {
             shard,
             revision: size.revision,
-            keys: size.keys,
+            keys: size.contents.keys,
             bytes: size.bytes,
             stream_bytes: size.stream_bytes,
-            idempotency_keys: size.idempotency_keys,
-            chosen_idempotency_keys: size.chosen_idempotency_keys,
-            leases: size.leases,
-            streams: size.streams,
-            provisional_writes: size.provisional_writes,
-            reservations: size.reservations,
+            idempotency_keys: size.contents.idempotency_keys,
+            chosen_idempotency_keys: size.contents.chosen_idempotency_keys,
+            leases: size.contents.leases,
+            streams: size.contents.streams,
+            provisional_writes: size.contents.provisional_writes,
+            reservations: size.contents.reservations,
         };
         Ok(ReshardState {
             running: None,
