@@ -13,7 +13,7 @@ use types::{contract::KeyHash, limits::SHARDS_MAX};
 
 use super::RepositoryAccess;
 
-pub(super) const TIMEOUT_HELP: &str =
+const TIMEOUT_HELP: &str =
     "Give up a request after this many milliseconds, but not before a minute has passed";
 
 /// The place of a backup: a file, or a repository.

@@ -4,10 +4,12 @@ use clap::{ArgGroup, Args, value_parser};
 use cli_support::args::{Connection, units};
 use types::{contract::KeyHash, limits::SHARDS_MAX};
 
-use super::backup::{TIMEOUT_HELP, Unmovable, key_hash};
+use super::backup::{Unmovable, key_hash};
 
 /// Highest value of `--pause-max`: a day.
 const PAUSE_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
+const TIMEOUT_HELP: &str =
+    "Give up a request after this many milliseconds. Without --status, the limit is at least a minute";
 /// The flags that need `--shards`.
 const OF_START: [&str; 7] = ["hash", "drop", "force", "without_standby", "pause_max_ms", "dry_run", "detach"];
 
@@ -16,7 +18,7 @@ const OF_START: [&str; 7] = ["hash", "drop", "force", "without_standby", "pause_
 #[command(
     group(ArgGroup::new("action").args(["shards", "status", "wait", "cancel"]).required(true)),
     mut_arg("keyspace", |keyspace| keyspace.hide(true)),
-    mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
+    mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP)),
     after_help = "\
 Examples:
   quorate keyspace reshard orders --shards 12 --dry-run    the time, the disk space, and the effects on clients

@@ -1,4 +1,6 @@
-//! The refusals of a reshard before its copy.
+//! The refusals of a reshard before its copy, and its status.
+
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -49,4 +51,14 @@ async fn automatic_idempotency_keys_do_not_count_against_the_limit_of_chosen_key
     let plan = cluster.run(0, "keyspace reshard default --shards 3 --drop streams --dry-run").await;
     assert!(plan.contains("dropped: 1 stream;"), "{plan}");
     assert!(plan.contains("schedules are missing; unfinished runs continue once their workers"), "{plan}");
+}
+
+#[tokio::test]
+async fn without_a_majority_the_status_fails_within_its_time_limit() {
+    let mut cluster = Cluster::new();
+    cluster.start(&[0]);
+    let status = cluster.run(5, "keyspace reshard default --status --timeout-ms 1000");
+    tokio::time::timeout(Duration::from_secs(30), status)
+        .await
+        .expect("only other actions wait for a minute");
 }

@@ -35,8 +35,9 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// # Errors
 /// If the cluster refuses the reshard, or the watched reshard does not succeed. The error says whether it continues.
 pub async fn run(args: Reshard, json: bool) -> Result<(), Failure> {
-    let (name, client) =
-        (args.name.as_str(), args.connection.client_within(args.connection.timeout().max(PATIENCE))?);
+    // `--status` only reads once, so it need not outlast an outage.
+    let timeout = args.connection.timeout().max(if args.status { Duration::ZERO } else { PATIENCE });
+    let (name, client) = (args.name.as_str(), args.connection.client_within(timeout)?);
     if args.cancel {
         return cancel(&client, name, json).await;
     }
