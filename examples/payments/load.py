@@ -11,6 +11,7 @@ import pathlib
 import random
 import sys
 import threading
+import time
 import uuid
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
@@ -29,6 +30,8 @@ ACCOUNTS = {"ann": 10**9, "bob": 10_000, "eve": 100}
 LEADER_KILLS = 3
 # Most requests in a batch.
 BATCH = 128
+# Longest time for which an order may have no answer.
+PATIENCE_S = 120
 
 
 class Shopper:
@@ -46,17 +49,21 @@ class Shopper:
         order = f"{self.run}-{uuid.UUID(int=self.dice.getrandbits(128))}"
         self.orders[order] = self.dice.choice(list(ACCOUNTS)), self.dice.randrange(1, 100)
         for _ in range(2 if self.dice.random() < 0.2 else 1):
-            while not self.send(order):
-                pass
+            self.insist(order)
 
     def repeat_all(self) -> None:
         """Sends every old order again."""
         for order in self.orders:
-            while not self.send(order):
-                pass
+            self.insist(order)
 
-    def send(self, order: str) -> bool:
-        """Whether there was an answer in time."""
+    def insist(self, order: str) -> None:
+        """Sends an order until it is answered, and fails if that takes longer than any outage of a load."""
+        deadline = time.monotonic() + PATIENCE_S
+        while failure := self.send(order):
+            assert time.monotonic() < deadline, f"order {order} has no answer after {PATIENCE_S} s: {failure}"
+
+    def send(self, order: str) -> str | None:
+        """Stores the answer, or returns the reason why there was no answer."""
         account, amount = self.orders[order]
         key = str(uuid.uuid4()) if self.broken else order
         self.sent += 1
@@ -67,12 +74,13 @@ class Shopper:
                 headers={"Idempotency-Key": key},
                 timeout=self.dice.choice([0.05, 0.5, 5.0]),
             )
-        except httpx.TransportError:
-            return False
-        assert answer.status_code != 400, f"no retry can help: {answer.text}"
-        if is_final := answer.status_code in (201, 402):
-            self.answers[order].append(answer.text)
-        return is_final
+        except httpx.TransportError as error:
+            return repr(error)
+        if answer.status_code == 503:
+            return answer.text
+        assert answer.status_code in (201, 402), f"no retry can help: {answer.text}"
+        self.answers[order].append(answer.text)
+        return None
 
 
 def write_others(nodes: list[str], run: str, count: int) -> None:

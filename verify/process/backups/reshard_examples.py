@@ -7,6 +7,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from random import Random
 from unittest import mock
@@ -47,8 +48,9 @@ def paying(site: BackupSite, dice: Random) -> Iterator[Example]:
         fronts = [f"http://127.0.0.1:{front.server_port}"]
         shoppers = [payments.Shopper(fronts, "run", Random(dice.random()), False) for _ in range(CLIENTS)]
         yield Example([shopper.buy for shopper in shoppers], lambda: sum(len(each.answers) for each in shoppers))
-        for shopper in shoppers:
-            shopper.repeat_all()
+        # The shoppers have bought at the same time, so repeating in turns would take longer than the whole load.
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            list(pool.map(payments.Shopper.repeat_all, shoppers))
         front.shutdown()
     equal(payments.findings(bank, "run", shoppers, 0), [])
 
@@ -110,23 +112,19 @@ def examples(options: argparse.Namespace, folder: str, dice: Random) -> str:
         cli.run("keyspace reshard default --shards 1")
         running = [stack.enter_context(example) for example in (paying(site, dice), ordering(site), locking(site))]
         with repeating(*(tolerant(job) for example in running for job in example.jobs)):
-            try:
-                wait_progress(running)
-                with held(site, "--shards 12") as reshard:
-                    reshard.command.kill()
-                    cluster.crash(cluster.wait_leader())
-                    reshard.transaction.end()
-                cli.run("keyspace reshard default --shards 12")
-                cluster.wait_ready()
-                wait_progress(running)
-                with held(site, "--shards 4") as reshard:
-                    cluster.kill(victim := dice.randrange(cluster.nodes))
-                    reshard.finish()
-                cluster.start(victim).wait_ready()
-                wait_progress(running)
-            finally:
-                # A shopper would wait forever for a paused keyspace.
-                cli.run("keyspace reshard default --cancel")
+            wait_progress(running)
+            with held(site, "--shards 12") as reshard:
+                reshard.command.kill()
+                cluster.crash(cluster.wait_leader())
+                reshard.transaction.end()
+            cli.run("keyspace reshard default --shards 12")
+            cluster.wait_ready()
+            wait_progress(running)
+            with held(site, "--shards 4") as reshard:
+                cluster.kill(victim := dice.randrange(cluster.nodes))
+                reshard.finish()
+            cluster.start(victim).wait_ready()
+            wait_progress(running)
         equal(shards_of(site), 4)
         cluster.wait_same_hash()
     return "{} payments, {} orders and {} lines under a lock".format(*(each.completed() for each in running))
