@@ -80,7 +80,6 @@ const NAMES: &[(Place, &[&str], Treatment)] = &[
     (Place::File, &["state.redb", "run-", "wal-", "seg-"], BackedUp),
     (Place::File, &["IDENTITY", "DISK", "STARTS", "PEERS", "EVENTS", "SCRUB"], OWN_NODES),
     (Place::File, &["join.token", "peer-ca.pem", "peer.pem", "peer.key"], OWN_NODES),
-    (Place::File, &["SHARDS"], Rebuilt),
     (Place::File, &["LOCK", "RESERVE", "probe.unfinished", "snapshot-", "differs-"], OWN_NODES),
     (Place::File, &["access.proof", "audit.open", "root-request", "root-answer"], OWN_NODES),
     (Place::File, &["RECOVERY", "recover-request", "recover-answer"], OWN_NODES),

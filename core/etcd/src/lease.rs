@@ -63,9 +63,9 @@ fn negative(number: i64) -> Refused {
     Refused::new(Code::InvalidArgument, message)
 }
 
-/// Query for a page of a shard's leases after this one.
-pub fn list(shard: u32, after: Option<LeaseId>) -> LeaseQuery {
-    LeaseQuery::List { shard, after, limit: RANGE_ITEMS_MAX }
+/// Query for a page of the leases after this one.
+pub fn list(after: Option<LeaseId>) -> LeaseQuery {
+    LeaseQuery::List { shard: 0, after, limit: RANGE_ITEMS_MAX }
 }
 
 #[cfg(test)]

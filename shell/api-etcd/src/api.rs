@@ -65,6 +65,11 @@ impl EtcdApi {
         &self.0.keyspace
     }
 
+    /// The error of calls on keys, if the keyspace has several shards.
+    pub(super) fn shards_refusal(&self) -> Option<Problem> {
+        self.0.gateway.etcd_shards_refusal(self.keyspace())
+    }
+
     /// The node, for requests on behalf of this caller.
     pub(super) fn node(&self, caller: &Caller) -> Result<NodeHandle, Status> {
         self.0.gateway.node(caller).map_err(|problem| status(&problem))

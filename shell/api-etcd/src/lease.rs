@@ -125,10 +125,9 @@ impl Lease {
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let call = Call::of(&request)?;
         let (node, scope) = self.api.target(&call)?;
-        let (keyspace, _) = node.keyspace(scope.clone()).await.map_err(|problem| call.status(&problem))?;
-        let (mut leases, mut shard, mut after) = (Vec::new(), 0, None);
+        let (mut leases, mut after) = (Vec::new(), None);
         loop {
-            let listed = node.leases(scope.clone(), lease::list(shard, after)).await;
+            let listed = node.leases(scope.clone(), lease::list(after)).await;
             let (page, receipt) = listed.map_err(|problem| call.status(&problem))?;
             if is_etcd_user(&self.api, &call) {
                 for (id, _) in &page.leases {
@@ -137,8 +136,7 @@ impl Lease {
             }
             after = page.next;
             leases.extend(page.leases.into_iter().map(|(id, _)| pb::LeaseStatus { id: lease_shown(id) }));
-            shard += u32::from(after.is_none());
-            if shard == keyspace.contract.shards {
+            if after.is_none() {
                 let header = Some(self.api.header(&receipt));
                 return Ok(answer(pb::LeaseLeasesResponse { header, leases }, receipt));
             }

@@ -130,8 +130,7 @@ fn start_again() -> Failure {
 /// Runs `quorate server --check`.
 async fn check(config: &ServerConfig, json: bool) -> Result<(), Failure> {
     server::check(config).await.map_err(|error| Failure::usage(error.to_string()))?;
-    let (members, mut warnings) = (config.member_ids().len(), config.access_warnings());
-    warnings.extend(config.shards_warning());
+    let (members, warnings) = (config.member_ids().len(), config.access_warnings());
     if json {
         say!(
             "{}",

@@ -389,6 +389,7 @@ impl NodeHandle {
     ) -> Result<Reply, Problem> {
         let counted = self.caller().reads_are_calls().then(|| CountedRead::of(&request)).flatten();
         let key = self.admit(&mut request, time_limit, observation).await?;
+        self.pass.check_shards_of(&request)?;
         let (kept, deadline) = (self.keep(&request), observation.deadline);
         let mut result =
             self.node.link.answer_timed(request, key, bytes, deadline, &mut observation.times).await;

@@ -39,11 +39,6 @@ impl ServerConfig {
         }
     }
 
-    /// The warning for an etcd API whose keyspace had several shards when the node last ran.
-    pub fn shards_warning(&self) -> Option<String> {
-        self.api_setup().shards_warning(|keyspace| crate::shard_counts::recorded(&self.data_dir, keyspace))
-    }
-
     /// The settings that decide which clients a node serves, and with which data. Defaults are left out, and so are
     /// addresses and paths, which differ between machines.
     fn shared_settings(&self) -> BTreeSet<String> {

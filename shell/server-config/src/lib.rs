@@ -18,7 +18,6 @@ mod redis;
 #[cfg(test)]
 mod reference;
 mod secrets;
-pub mod shard_counts;
 #[cfg(test)]
 mod tests;
 mod unknown;

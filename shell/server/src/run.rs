@@ -255,7 +255,6 @@ async fn serve(
     if !is_joining {
         gateway.access_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     }
-    background.spawn(server_config::shard_counts::follow(gateway.clone(), config.data_dir.clone()));
     background.spawn(gateway.clone().compact_streams(node.clone()));
     background.spawn(gateway.clone().sweep_runs(node.clone()));
     background.spawn(backup_service::send_reshards(node.clone(), gateway.node_id()));

@@ -72,13 +72,10 @@ pub fn of_lease(outcome: &LeaseOutcome) -> Option<Refused> {
         | LeaseOutcome::Ended { .. }
         | LeaseOutcome::Listed { .. }
         | LeaseOutcome::Entered { .. } => None,
-        LeaseOutcome::HasGuests { id, .. } => Some(Refused::new(
-            Code::Unavailable,
-            format!("quorate: lease {} has keys in other shards, and was not ended; retry", id.0),
-        )),
-        LeaseOutcome::OfExpiry { id, .. } => Some(Refused::new(
-            Code::InvalidArgument,
-            format!("quorate: lease {} is the expiry of a key in another shard; use a granted lease", id.0),
+        // Only a keyspace with several shards has these outcomes.
+        LeaseOutcome::HasGuests { .. } | LeaseOutcome::OfExpiry { .. } => Some(Refused::new(
+            Code::FailedPrecondition,
+            "quorate: nothing was applied: the etcd API needs one shard",
         )),
         LeaseOutcome::NotFound { .. } => Some(LEASE_NOT_FOUND),
         LeaseOutcome::Exists { .. } => Some(LEASE_EXISTS),

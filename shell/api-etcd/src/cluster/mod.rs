@@ -141,6 +141,11 @@ impl Cluster {
             let header = Some(self.api.plain_header());
             return Ok(Response::new(pb::MemberListResponse { header, members }));
         }
+        if self.api.shards_refusal().is_some() {
+            let (header, members) =
+                (Some(self.api.plain_header()), self.members(&self.newest(&call).await?.topology));
+            return Ok(Response::new(pb::MemberListResponse { header, members }));
+        }
         // The header has the keyspace's revision, and the members come from the meta group.
         let revision = self.api.query(&call, Query::Txn(Txn::default()));
         let ((_, receipt), newest) = tokio::try_join!(revision, self.newest(&call))?;

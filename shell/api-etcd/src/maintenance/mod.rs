@@ -70,9 +70,10 @@ impl Maintenance {
         })
     }
 
+    /// Several shards have no common revision, so their header has none.
     fn header_of(&self, replica: &ReplicaView) -> pb::ResponseHeader {
         pb::ResponseHeader {
-            revision: revision::shown(replica.revision),
+            revision: if self.api.shards_refusal().is_some() { 0 } else { revision::shown(replica.revision) },
             raft_term: replica.term,
             ..self.api.plain_header()
         }

@@ -16,12 +16,12 @@ use etcd::{
     snapshot::{Builder, Lease, disk_bytes},
 };
 use gateway::{KeyRecord, tasks::spawn_blocking};
-use keyspace::{LeaseQuery, lease::LeaseRecord};
+use keyspace::lease::LeaseRecord;
 use ring::digest;
 use storage::{DiskError, File};
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tonic::Status;
-use types::{ErrorCode, LeaseId, Problem, contract::Read, limits::RANGE_ITEMS_MAX};
+use types::{ErrorCode, LeaseId, Problem, contract::Read};
 
 use super::{
     super::{
@@ -207,8 +207,8 @@ async fn leases(api: &EtcdApi, call: &Call) -> Result<BTreeMap<LeaseId, Lease>, 
     loop {
         let after = found.last_key_value().map(|(id, _)| *id);
         let (node, scope) = api.target(&call)?;
-        let query = LeaseQuery::List { shard: 0, after, limit: RANGE_ITEMS_MAX };
-        let (page, _) = node.leases(scope, query).await.map_err(|problem| call.status(&problem))?;
+        let (page, _) =
+            node.leases(scope, etcd::lease::list(after)).await.map_err(|problem| call.status(&problem))?;
         found.extend(page.leases.into_iter().map(|(id, record)| (id, of_record(id, record))));
         if page.next.is_none() {
             return Ok(found);

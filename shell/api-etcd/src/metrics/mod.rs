@@ -1,6 +1,5 @@
 //! Metrics under etcd's names, so that etcd's published alerts and dashboards work (its `contrib/mixin`). They
-//! describe the keyspace behind the etcd API. If it has no leader or several shards, each metric has the closest
-//! correct value.
+//! describe the keyspace behind the etcd API. If it has no leader, each metric has the closest correct value.
 
 mod grpc;
 
@@ -137,23 +136,17 @@ impl StatusMetrics for EtcdMetrics {
         let size_bytes = file_bytes.max(status.map_or(0, used_bytes));
         let mut growth_bytes = disk_free_bytes.saturating_sub(self.disk_free_bytes_min);
         if let Some(status) = status {
-            let own = |shard| ReplicaView::of(status, &self.keyspace, shard);
-            let serves = |shard| match status.remote_shard(&self.keyspace, shard) {
-                Some(remote) => Some(remote.leader.is_some()),
-                None => Some(own(shard)?.serves),
-            };
-            let serving: Vec<bool> = (0..).map_while(serves).collect();
-            let shards: Vec<ReplicaView> = (0..serving.len() as u32).filter_map(own).collect();
-            self.has_leader.set((!serving.is_empty() && !serving.contains(&false)).into());
-            self.is_leader.set(own(0).is_some_and(|shard| shard.role == Role::Leader).into());
-            set(&self.committed, shards.iter().map(|shard| shard.commit_index).sum());
-            set(&self.applied, shards.iter().map(|shard| shard.applied_index).sum());
+            let own = ReplicaView::of(status, &self.keyspace, 0);
+            let own = own.as_ref();
+            let remote_serves = status.remote_shard(&self.keyspace, 0).map(|remote| remote.leader.is_some());
+            self.has_leader.set(remote_serves.unwrap_or_else(|| own.is_some_and(|own| own.serves)).into());
+            self.is_leader.set(own.is_some_and(|own| own.role == Role::Leader).into());
+            set(&self.committed, own.map_or(0, |own| own.commit_index));
+            set(&self.applied, own.map_or(0, |own| own.applied_index));
             let groups = status.groups.iter().filter(|group| group.keyspace == self.keyspace);
             set(&self.leader_changes, groups.map(|group| all.leaders.changes(group.group)).sum());
             self.used_bytes.set(used_bytes(status) as i64);
-            for shard in &shards {
-                growth_bytes = growth_bytes.min(shard.quota_left_bytes().unwrap_or(u64::MAX));
-            }
+            growth_bytes = growth_bytes.min(own.and_then(ReplicaView::quota_left_bytes).unwrap_or(u64::MAX));
         }
         self.size_bytes.set(size_bytes as i64);
         self.quota_bytes.set(size_bytes.saturating_add(growth_bytes) as i64);

@@ -313,12 +313,18 @@ impl Session {
         let Some(watch) = self.watches.get_mut(&token) else { return Ok(()) };
         let (id, bytes) = (watch.id, event.bytes());
         self.untaken = Some((token, bytes));
+        // A reshard ends open watches as compacted, and a watch that was permitted before it can begin after it.
+        if matches!(event, WatchEvent::Started { .. } | WatchEvent::Ended(_))
+            && let Some(refusal) = self.api.shards_refusal()
+        {
+            self.watching.end(token);
+            return self.end(id, &refusal);
+        }
         match event {
             WatchEvent::Started { receipt, .. } => {
                 self.note(&receipt);
                 self.beginning = None;
-                // The revision of the watch's own shard. A client that resumed from another shard's revision would
-                // miss changes.
+                // A client resumes from this revision, so it must not be the later revision of another watch.
                 let revision = receipt.revision.unwrap_or(self.revision);
                 self.send(&WatchResponse { created: true, ..self.at(id, revision) })?;
             }

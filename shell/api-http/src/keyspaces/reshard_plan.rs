@@ -271,7 +271,10 @@ fn broken_clients(capacity: &Capacity, new: Contract) -> Vec<Obstacle> {
     let watches: u64 = capacity.states.values().map(|it| it.watches_without_position).sum();
     let lines = [
         (etcd > 0 && new.shards > 1).then(|| {
-            format!("the etcd API has {}, and its clients need one shard", counted(etcd, "connection"))
+            format!(
+                "the etcd API has {}, and refuses calls on keys in several shards",
+                counted(etcd, "connection")
+            )
         }),
         (watches > 0).then(|| {
             format!(
@@ -300,14 +303,8 @@ fn effects(new: Contract) -> Vec<String> {
             has_several,
             "refused: Redis' scripts, transactions and commands with keys in several shards; they need a {tag}",
         ),
-        (
-            has_several,
-            "refused: etcd's transactions, watches, locks, counts and long ranges over several shards, and nested transactions",
-        ),
-        (
-            has_several,
-            "etcd's other calls succeed, but their revisions go backwards, which can mislead its clients",
-        ),
+        (has_several, "refused: the etcd API's calls on keys, watches, leases and locks in this keyspace"),
+        (has_several, "refused: nested transactions with keys in several shards"),
         (has_several, "refused: an untagged lock with a brace in its name"),
         (
             !new.sharding().has_slots(),

@@ -45,7 +45,7 @@ async fn automatic_idempotency_keys_do_not_count_against_the_limit_of_chosen_key
     let plan = cluster.json(0, "keyspace reshard default --shards 2 --dry-run").await;
     assert_eq!(json!([plan["idempotency_keys"], plan["obstacles"]]), json!([4, []]));
     let effects = plan["effects"].to_string();
-    assert!(effects.contains("revisions go backwards") && effects.contains("open and resumed"), "{effects}");
+    assert!(effects.contains("refused: the etcd API") && effects.contains("open and resumed"), "{effects}");
     cluster.run(0, "keyspace reshard default --shards 2").await;
     cluster.run(0, "stream create mail --partitions 4").await;
     let plan = cluster.run(0, "keyspace reshard default --shards 3 --drop streams --dry-run").await;

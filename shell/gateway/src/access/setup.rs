@@ -101,16 +101,6 @@ impl ApiSetup {
             || (api == Api::Kafka && self.kafka.as_ref().is_some_and(|it| it.allows_anonymous))
     }
 
-    /// The warning for an etcd API whose keyspace has several shards, given the number of a keyspace's shards.
-    pub fn shards_warning(&self, shards_of: impl FnOnce(&str) -> Option<u32>) -> Option<String> {
-        let keyspace = &self.etcd_keyspace;
-        let shards = shards_of(keyspace).filter(|shards| self.has_etcd && *shards > 1)?;
-        Some(format!(
-            "the etcd API serves keyspace {keyspace}, whose {shards} shards each count their own revisions, so its \
-             clients see revisions go backwards; set `etcd_keyspace` to a keyspace with one shard"
-        ))
-    }
-
     /// Whether the node needs enforced access control, but has served clients from this directory without it.
     pub fn contradicts(&self, data_dir: &Path) -> bool {
         self.has_root_password && StoredProof::load(data_dir).is_some_and(|proof| !proof.is_enforced)

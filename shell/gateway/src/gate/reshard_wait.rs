@@ -151,6 +151,7 @@ impl KeptRequest {
         let mut view = gate.link.view().clone();
         let margin = (deadline.saturating_duration_since(self.sent) / 3).clamp(MARGIN_MIN, MARGIN_MAX);
         while is_pause(&result) && self.wait(&mut view, deadline - margin).await {
+            self.pass.check_shards_of(&self.request)?;
             match self.repetition(&view) {
                 Some(request) => result = gate.link.answer(request, key, bytes, deadline).await,
                 None if self.is_paused(&view) => {}

@@ -53,6 +53,7 @@ impl Pass {
             self.charge(1, || 0, PROOF_WAIT).await?;
             self.check_with(self.strictness_of_use(&needs), "watch", &needs).await?;
             self.check_not_system("watch", &request.keyspace)?;
+            self.check_shards(&request.keyspace)?;
             self.note_use(false, || own.to_string());
             // A watch can outlast the finalization of an upgrade, so no cluster version decides this.
             run_keys::confine_watch(&mut request, self.caller.is_server())?;

@@ -118,11 +118,6 @@ impl Gateway {
         self.access().policies().setup().has_http_tokens
     }
 
-    /// The warning for an etcd API whose keyspace has several shards.
-    pub fn shards_warning(&self) -> Option<String> {
-        self.access().policies().setup().shards_warning(|name| Some(self.view().ok()?.contract(name)?.shards))
-    }
-
     /// A sentence for each API of this node that leaves open what another API protects.
     pub fn access_warnings(&self) -> Vec<String> {
         if self.is_enforced() {

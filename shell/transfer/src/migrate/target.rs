@@ -6,9 +6,7 @@ use std::{collections::BTreeSet, rc::Rc};
 use bytes::Bytes;
 use cli_support::{failure::Failure, output::readable};
 use etcd::pb::{
-    etcdserverpb::{
-        DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op::Request,
-    },
+    etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op::Request},
     mvccpb::KeyValue,
 };
 use etcd_rpc::COPIES_REQUEST;
@@ -185,15 +183,6 @@ impl Target {
             answer = self.etcd.call(&write).await;
         }
         if let Err(refused) = answer {
-            if refused.code() == Code::InvalidArgument && spans_shards(&self.etcd, &keys).await {
-                return Err(Failure::error(
-                    "the keyspace has several shards, but the etcd API needs one; the copy is incomplete",
-                )
-                .next(
-                    "run `quorate keyspace reshard NAME --shards 1` for the nodes' etcd_keyspace, or set etcd_keyspace \
-                     to a keyspace with one shard; then run the command again with --resume",
-                ));
-            }
             return Err(failed(&format!("{TARGET}, from key {} on", some_names(keys.first())), &refused));
         }
         for op in txn.success {
@@ -203,21 +192,6 @@ impl Target {
         }
         self.copies.save(&mut self.etcd).await
     }
-}
-
-/// The etcd API does not report shards. They show in a transaction that can read one of these keys, but not all.
-async fn spans_shards(to: &Etcd, keys: &BTreeSet<Bytes>) -> bool {
-    let read = async |count: usize| {
-        let reads = keys.iter().take(count).map(|key| {
-            let range = RangeRequest { key: key.clone(), count_only: true, ..RangeRequest::default() };
-            RequestOp { request: Some(Request::RequestRange(range)) }
-        });
-        // This branch never runs, so the values' sizes cannot cause the rejection.
-        let txn = TxnRequest { failure: reads.collect(), ..TxnRequest::default() };
-        to.call(async |etcd| etcd.kv().txn(txn.clone()).await).await
-    };
-    read(keys.len()).await.is_err_and(|refused| refused.code() == Code::InvalidArgument)
-        && read(1).await.is_ok()
 }
 
 impl ListStore for Etcd {

@@ -1,0 +1,56 @@
+//! The etcd API serves only a keyspace with one shard. Each shard counts its own revisions, so the revisions of several
+//! shards would go backwards for etcd's clients, which rely on one order.
+
+use access::Api;
+use host::run::NodeView;
+use node::{Op, Request};
+use types::{ErrorCode, Problem};
+
+use super::Pass;
+use crate::Gateway;
+
+fn refusal(view: &NodeView, keyspace: &str) -> Option<Problem> {
+    let shards = view.contract(keyspace).map(|contract| contract.shards).filter(|shards| *shards > 1)?;
+    Some(Problem::not_applied(
+        ErrorCode::Conflict,
+        format!(
+            "nothing was applied: keyspace {keyspace} has {shards} shards with separate revisions, and the etcd API \
+             needs one shard"
+        ),
+        format!(
+            "run `quorate keyspace reshard {keyspace} --shards 1`, or set `etcd_keyspace` to a keyspace with one shard"
+        ),
+    ))
+}
+
+impl Gateway {
+    /// The error of the etcd API's calls on a keyspace's data; `None` unless the keyspace has several shards.
+    pub fn etcd_shards_refusal(&self, keyspace: &str) -> Option<Problem> {
+        refusal(self.view().ok()?, keyspace)
+    }
+
+    /// The warning for an etcd API whose keyspace has several shards.
+    pub fn shards_warning(&self) -> Option<String> {
+        let policies = self.access().policies();
+        let keyspace = &policies.setup().etcd_keyspace;
+        let next_step = self.etcd_shards_refusal(keyspace).filter(|_| policies.setup().has_etcd)?.next_step;
+        Some(format!(
+            "the etcd API refuses calls on keys, since keyspace {keyspace} has several shards; {next_step}"
+        ))
+    }
+}
+
+impl Pass {
+    /// Refuses an etcd client's use of a keyspace with several shards.
+    pub(super) fn check_shards(&self, keyspace: &str) -> Result<(), Problem> {
+        match self.caller.api() {
+            Some(Api::Etcd) => refusal(self.gate.link.view(), keyspace).map_or(Ok(()), Err),
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Pass::check_shards`], for a request. It must follow each wait, during which a reshard can switch.
+    pub(crate) fn check_shards_of(&self, request: &Request) -> Result<(), Problem> {
+        if matches!(request.op, Op::Catalog(_)) { Ok(()) } else { self.check_shards(&request.keyspace) }
+    }
+}
