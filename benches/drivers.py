@@ -60,9 +60,9 @@ def fill(cluster: Cluster) -> None:
         assert status == 200, body
 
 
-def http(method: str, source: str, cluster: Cluster, clients: int, seconds: int) -> float:
-    fill(cluster)
-    nodes, before, drivers = min(cluster.nodes, clients), cpu_us(cluster), []
+def wrk(method: str, source: str, cluster: Cluster, clients: int, seconds: int) -> int:
+    """Returns the number of successful requests."""
+    nodes, drivers = min(cluster.nodes, clients), []
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(source)
         script.flush()
@@ -72,7 +72,13 @@ def http(method: str, source: str, cluster: Cluster, clients: int, seconds: int)
             drivers.append(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         reports = "".join(driver.communicate()[0] for driver in drivers)
     answered, failed = re.findall(r"(\d+) requests in", reports), re.findall(r"3xx responses: (\d+)", reports)
-    return (cpu_us(cluster) - before) / (sum(map(int, answered)) - sum(map(int, failed)))
+    return sum(map(int, answered)) - sum(map(int, failed))
+
+
+def http(method: str, source: str, cluster: Cluster, clients: int, seconds: int) -> float:
+    fill(cluster)
+    before, done = cpu_us(cluster), wrk(method, source, cluster, clients, seconds)
+    return (cpu_us(cluster) - before) / done
 
 
 def etcd(workload: str, cluster: Cluster, clients: int, seconds: int) -> float:

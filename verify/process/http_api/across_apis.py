@@ -8,7 +8,6 @@ import argparse
 import base64
 import json
 import random
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,8 @@ from typing import Any
 sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
-from harness.cluster import Cluster, wait_until
+from harness.api_clients import b64, exchange
+from harness.cluster import Cluster
 from harness.dev_process import DevProcess
 
 
@@ -49,23 +49,23 @@ def tokens(options: argparse.Namespace, scratch: str, _dice: random.Random) -> s
 
 
 def shards(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:
-    cause, log = "keyspace wide, whose 3 shards", Path(scratch, "server.log")
-    server = [options.binary, "server", "--config", f"{scratch}/data/node-0.toml", "--etcd-keyspace"]
-
-    def checked(keyspace: str) -> list[str]:
-        return list(json.loads(subprocess.check_output([*server, keyspace, "--check", "--json"]))["warnings"])
-
     with Cluster(options.binary, f"{scratch}/data", nodes=1) as cluster:
-        cluster.cli("keyspace", "create", "wide", "--shards", "3")
-        wait_until("the warning of --check", lambda: cause in str(checked("wide")))
-        assert checked("default") == [] and "shards" not in str(cluster.status(0)["warnings"])
-        cluster.stop()
-        with log.open("w") as errors:
-            cluster.processes[0] = subprocess.Popen([*server, "wide"], stderr=errors)
-        wait_until("the warning in the log", lambda: cause in log.read_text())
-        status = cluster.wait_ready().run("status")
-        assert cause in status.stdout + status.stderr, status
-    return "--check, the log and the status name the shards"
+
+        def put() -> Any:
+            return cluster.etcd(cluster.root, "kv/put", {"key": b64("k")}).json()
+
+        def status() -> str:
+            run = cluster.run("status")
+            return run.stdout + run.stderr
+
+        before, name = int(put()["header"]["revision"]), cluster.etcd_keyspace
+        cause = f"the etcd API refuses calls on keys, since keyspace {name} has several shards"
+        cluster.cli("keyspace", "reshard", name, "--shards", "3")
+        assert "nothing was applied" in put()["message"] and cause in status()
+        assert exchange(cluster.etcd_address(0), "GET", "/health", None, {}).status == 200
+        cluster.cli("keyspace", "reshard", name, "--shards", "1")
+        assert int(put()["header"]["revision"]) > before and cause not in status()
+    return "the status names the shards, and the etcd API serves again after a reshard to one shard"
 
 
 def dev(options: argparse.Namespace, scratch: str, _dice: random.Random) -> str:

@@ -281,14 +281,13 @@ def several_shards(options: Namespace, folder: str, _dice: Random) -> str:
     ):
         cluster.create_keyspace("wide", {"shards": 4})
         sides.target = cluster.port(0, ETCD)
-        sides.put("{tag}/1", "{tag}/2")
-        sides.migrate().expect()
         sides.put(*"abcdefgh")
-        assert "tag" not in sides.migrate().expect(1, "reshard NAME --shards 1").errors
+        sides.migrate().expect(1, "reshard wide --shards 1")
+        assert cluster.admin("GET", "/v1/keyspaces/wide/keys")["items"] == []
         cluster.cli("keyspace", "reshard", "wide", "--shards", "1")
         sides.migrate().expect()
         sides.check_equal()
-    return "keys of one shard are copied, and the advice for other keys works"
+    return "a keyspace with several shards gets no key, and the advice works"
 
 
 def many_leased_keys(options: Namespace, folder: str, _dice: Random) -> str:

@@ -52,14 +52,16 @@ def compares(options: Namespace, folder: str, dice: Random) -> str:
             assert response.status == 200, response.body
             return bool(response.json()["succeeded"])
 
+        for relation, given, holds in cases:
+            of_etcd = {"key": b64("long"), "target": "VALUE", "result": relation.upper(), "value": b64(given)}
+            answer = path.etcd("kv/txn", compare=[of_etcd])
+            equal(("header" in answer, answer.get("succeeded", False)), (True, holds))
         for shards in 1, 2:
             if shards > 1:
                 path.cluster.cli("keyspace", "reshard", "default", "--shards", str(shards), timeout=300)
             for relation, given, holds in cases:
                 compares = [{"key": "long", "target": "value", "result": relation, "value": given}]
                 equal([succeeds(compares, then) for then in ([], writes)], [holds] * 2)
-                of_etcd = {"key": b64("long"), "target": "VALUE", "result": relation.upper(), "value": b64(given)}
-                equal(path.etcd("kv/txn", compare=[of_etcd]).get("succeeded", False), holds)
                 # A shard evaluates a nested compare for its vote, and again after the decision.
                 nested = {"txn": {"compares": compares, **marks}}
                 for write in writes:

@@ -4,7 +4,9 @@ use etcd::pb::{
     etcdserverpb as pb,
     mvccpb::{Event, event::EventType},
 };
-use etcd_rpc::etcdserverpb::{kv_client::KvClient, watch_client::WatchClient};
+use etcd_rpc::etcdserverpb::{
+    kv_client::KvClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
+};
 use pb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
     watch_create_request::FilterType, watch_request::RequestUnion,
@@ -13,7 +15,7 @@ use reqwest::Client;
 use server::ServerConfig;
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt};
-use tonic::{Streaming, codec::CompressionEncoding::Gzip, transport::Channel};
+use tonic::{Code, Streaming, codec::CompressionEncoding::Gzip, transport::Channel};
 
 use crate::support::{Running, config, start};
 
@@ -441,25 +443,50 @@ async fn changes_that_are_there_come_in_one_answer() {
     door.stop().await;
 }
 
-/// A client that resumed from another shard's revision would miss changes, or wait for revisions that are far away.
+/// The revisions of several shards would go backwards, so no call may succeed after the switch.
 #[tokio::test]
-async fn a_watch_begins_at_the_revision_of_its_own_shard() {
-    let mut door = Door::with(|config| config.etcd_keyspace = "wide".to_owned()).await;
-    let created =
-        Client::new().put(door.node.url("/v1/keyspaces/wide")).body(r#"{"shards": 4}"#).send().await;
-    assert!(created.unwrap().status().is_success());
-    let key = |shard| {
-        let mut keys = (0..).map(|number| format!("k{number}"));
-        keys.find(|key| types::Sharding::xxh3(4).shard_of(key.as_bytes()) == shard)
-            .expect("every shard has keys")
+async fn a_reshard_to_several_shards_ends_watches_and_waiters_and_later_calls_are_refused() {
+    const REFUSAL: &str = "quorate: nothing was applied: keyspace default has 4 shards with separate revisions, and \
+        the etcd API needs one shard; run `quorate keyspace reshard default --shards 1`, or set `etcd_keyspace` to a \
+        keyspace with one shard";
+    const LOCK: &str = r#"{"name": "bA=="}"#;
+    let door = Door::open().await;
+    let (json, mut watches) = (crate::etcd_auth::Door::of(&door.node), door.stream().await);
+    json.ask("lock/lock", LOCK).await.unwrap();
+    let (id, _) = watches.begin(prefix("l/", "l0")).await;
+    let reshard = async {
+        assert_eq!(watches.next().await.events.len(), 1, "the waiter has its place");
+        let start = Client::new().post(door.node.url("/v1/keyspaces/default/reshard/start"));
+        let started = start.body(r#"{"shards": 4, "force": true}"#).send().await.unwrap();
+        assert!(started.status().is_success(), "{}", started.text().await.unwrap());
+        watches.next().await
     };
-    let (busy, quiet) = (key(0), key(1));
-    for _ in 0..5 {
-        door.put(&busy, "1").await;
+    let (waited, ended) = tokio::join!(json.ask("lock/lock", LOCK), reshard);
+    assert_eq!(waited, Err((Code::Unknown as i64, REFUSAL.to_owned())));
+    assert_eq!((ended.watch_id, ended.canceled, ended.compact_revision), (id, true, 0));
+    assert_eq!(ended.cancel_reason, REFUSAL);
+
+    watches.create(of("a"));
+    assert_eq!(watches.next().await.cancel_reason, REFUSAL);
+    for (path, body) in [
+        ("kv/put", r#"{"key": "YQ=="}"#),
+        ("kv/range", r#"{"key": "YQ==", "serializable": true}"#),
+        ("kv/txn", "{}"),
+        ("lease/grant", r#"{"TTL": 60}"#),
+        ("lease/leases", "{}"),
+        ("maintenance/hash", "{}"),
+    ] {
+        let refusal = Err((Code::FailedPrecondition as i64, REFUSAL.to_owned()));
+        assert_eq!(json.ask(path, body).await, refusal, "{path}");
     }
-    let mut watches = door.stream().await;
-    assert_eq!(watches.begin(of(&busy)).await.1, 6);
-    assert_eq!(watches.begin(of(&quiet)).await.1, 1);
+    let read = reqwest::get(door.node.url("/v1/keyspaces/default/keys/a")).await.unwrap();
+    assert_eq!(read.status(), 404, "the put was not applied");
+
+    let status = MaintenanceClient::new(door.channel.clone()).status(pb::StatusRequest {}).await;
+    assert_eq!(revision(status.unwrap().into_inner().header), 0);
+    json.ask("cluster/member/list", r#"{"linearizable": true}"#).await.unwrap();
+    json.enable().await;
+    json.login("bob", "bobpw").await;
     drop(watches);
     door.stop().await;
 }
