@@ -72,6 +72,8 @@ impl World {
         }
         self.oracle.placements.shards.iter().find_map(|(group, shard)| {
             let is_due = match shard.voters().any(|node| node == dead) {
+                // A recovery can leave a shard one voter. Nothing can copy that shard until its node returns.
+                true if shard.voters().count() == 1 => false,
                 true => staying.iter().any(|to| self.keeps_spread(shard, dead, *to)),
                 false => self.oracle.membership.last(*group)?.is_voter(dead),
             };
