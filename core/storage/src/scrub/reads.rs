@@ -12,7 +12,7 @@ pub(crate) struct MeteredReads {
     /// Bytes that count against the rate.
     pub cost_bytes: u64,
     cost_bytes_max: u64,
-    /// The error of the last failed read within a file's length.
+    /// The disk's last error, except for a read beyond a file's length.
     pub failure: Option<DiskError>,
     /// Whether a file could not be opened for lack of a handle. The step's findings mean nothing then.
     pub lacked_handle: bool,
@@ -25,15 +25,22 @@ impl MeteredReads {
 
     /// Notes why a file could not be opened or read.
     pub fn note(&mut self, error: impl Into<StoreError>) {
-        self.lacked_handle |= error.into().is_shortage();
+        let error: StoreError = error.into();
+        self.lacked_handle |= error.is_shortage();
+        if let StoreError::Disk(error) = error {
+            self.failure = Some(error);
+        }
     }
 
-    /// Reads from the device; `None` if the bytes are missing or unreadable.
+    /// Reads from the device; `None` if the bytes are missing, or unreadable twice in a row.
     pub fn read(&mut self, file: &dyn File, offset: u64, bytes: u64) -> Option<Vec<u8>> {
         self.count(bytes);
         let mut buffer = vec![0; bytes as usize];
-        let Err(error) = file.read_uncached_at(offset, &mut buffer) else { return Some(buffer) };
+        if file.read_uncached_at(offset, &mut buffer).is_ok() {
+            return Some(buffer);
+        }
         if file.len().is_ok_and(|length| offset.saturating_add(bytes) <= length) {
+            let Err(error) = file.read_uncached_at(offset, &mut buffer) else { return Some(buffer) };
             self.failure = Some(error);
         }
         None

@@ -1,5 +1,5 @@
-//! One step of the scrub, which runs outside the node's loop. No step fails: unreadable bytes count as damage,
-//! and a step that lacks a file handle is repeated.
+//! One step of the scrub, which runs outside the node's loop. No step fails: bytes that are unreadable twice count as
+//! damage, and a step that lacks a file handle is repeated.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{
     reads::MeteredReads,
     runs::RunPosition,
 };
-use crate::{Checkpoint, Files, STATE_FILE, StoreError, segments::Block, wal::DurableFrames};
+use crate::{Checkpoint, DiskError, Files, STATE_FILE, StoreError, segments::Block, wal::DurableFrames};
 
 /// A short job that may run beside the store's other jobs.
 #[derive(Debug)]
@@ -90,15 +90,18 @@ impl Scan {
             Position::Pages(from) => {
                 let (next, damaged_at) = pages::verify(&self.rows, from, reads);
                 places.extend(damaged_at.map(|offset| (STATE_FILE.to_owned(), offset)));
-                if next.is_none() && self.rows.scrub_catalog(reads).is_err() {
+                if next.is_none()
+                    && let Err(error) = self.rows.scrub_catalog(reads)
+                    && !matches!(error, StoreError::Disk(_))
+                {
                     places.push((STATE_FILE.to_owned(), 0));
                 }
                 next.map(Position::Pages)
             }
             Position::Runs(from) => self.rows.scrub_runs(*from, reads, places).map(Position::Runs),
             Position::Blocks(from) => {
-                let next = blocks::verify(files, &self.rows, *from, reads, &mut found.blocks);
-                next.map_err(|error| places.push(place_of(error, reads))).ok()?.map(Position::Blocks)
+                let next = twice(|| blocks::verify(files, &self.rows, *from, reads, &mut found.blocks));
+                next.map_err(|error| places.extend(place_of(error, reads))).ok()?.map(Position::Blocks)
             }
             &Position::Log { sequence, offset } => {
                 let next = self.log.verify(files, sequence, offset, reads);
@@ -134,18 +137,28 @@ impl Scan {
 
     fn blocks_of(&self, group: GroupId, found: &mut Findings) -> Position {
         found.reads.count(0);
-        let end_file = crate::store::end_file(&self.rows, group);
+        let end_file = twice(|| crate::store::end_file(&self.rows, group));
         let end_file =
-            end_file.map_err(|error| found.places.push(place_of(error, &mut found.reads))).unwrap_or(0);
+            end_file.map_err(|error| found.places.extend(place_of(error, &mut found.reads))).unwrap_or(0);
         Position::Blocks(BlockPosition { group, file: 0, rank: 0, end_file })
     }
 }
 
-/// The file in which a read of rows has failed.
-fn place_of(error: StoreError, reads: &mut MeteredReads) -> (String, u64) {
+/// Repeats a read of rows once if the disk has failed it.
+fn twice<T>(mut read: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
+    match read() {
+        Err(StoreError::Disk(DiskError::Io(_))) => read(),
+        result => result,
+    }
+}
+
+/// The file in which a read of rows has found damage. An error of the disk names none: if the bytes stay unreadable, the
+/// scan of the pages or the runs finds their file.
+fn place_of(error: StoreError, reads: &mut MeteredReads) -> Option<(String, u64)> {
     reads.note(error.clone());
     match error {
-        StoreError::Corrupt { file, .. } => (file, 0),
-        _ => (STATE_FILE.to_owned(), 0),
+        StoreError::Corrupt { file, .. } => Some((file, 0)),
+        StoreError::Disk(_) => None,
+        _ => Some((STATE_FILE.to_owned(), 0)),
     }
 }

@@ -139,7 +139,9 @@ impl BlockRead {
         let stored = (self.block.bytes as usize).checked_sub(self.tail.iter().map(Bytes::len).sum())?;
         let mut pieces = Vec::with_capacity(1 + self.tail.len());
         if stored > 0 {
-            pieces.push(self.files.read(self.group, self.block, stored).ok()?.into());
+            // One failed read is no damage.
+            let read = || self.files.read(self.group, self.block, stored).ok();
+            pieces.push(read().or_else(read)?.into());
         }
         pieces.extend_from_slice(&self.tail);
         self.block.matches(&pieces).then_some(pieces)

@@ -291,7 +291,9 @@ impl RunFile {
                 reads.count_cached(bytes);
                 return extents
                     .iter()
-                    .try_rfold(Vec::new(), |_, at| self.read(chunks, *at).map_err(|_| 0_u32));
+                    .try_rfold(Vec::new(), |_, at| self.read(chunks, *at))
+                    .map_err(|error| reads.note(error))
+                    .or(Err(0_u32));
             };
             let mut all = reads.read(&**file, offset.into(), bytes).ok_or(offset)?;
             let mut rest = &all[..];

@@ -271,6 +271,8 @@ impl RunReader {
             match file.scrub(&self.chunks, if number == from.file { from.chapter } else { 0 }, reads) {
                 Ok(Some(chapter)) => return Some(RunPosition { file: number, chapter, ..from }),
                 Ok(None) => {}
+                // redb refuses all reads after one failure. The scan of its pages finds those that stay unreadable.
+                Err(_) if from.is_embedded && reads.failure.is_some() => {}
                 Err(_) if from.is_embedded => damaged.push((STATE_FILE.to_owned(), 0)),
                 Err(offset) => damaged.push((file.name(), offset.into())),
             }
