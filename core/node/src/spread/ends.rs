@@ -1,12 +1,12 @@
 //! The ends of other shards' partitions, which limit the offsets in shard 0. An end never goes back, so a check needs
-//! no hold. Neither does the check for the gaps of recoveries, which never change.
+//! no hold. Neither does the check for the gaps of recoveries and restores, which never change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, IdempotencyKey};
 use stream::{
-    Answer, Bounds, Change, Delivery, JobAnswer, JobQuery, NameState, Partition, Query, Refusal, Route,
-    TxnStep,
+    Answer, Backlog, Bounds, Change, Delivery, JobAnswer, JobQuery, NameState, Partition, Query, Refusal,
+    Route, TxnStep,
 };
 use types::{Problem, contract::Read};
 
@@ -18,7 +18,7 @@ use crate::api::Reply;
 
 /// Most readings of the ends for one command. Consumers may pass a reading before a new contract arrives.
 const READINGS_MAX: usize = 8;
-/// Least distance from an offset in a gap to the partition's end. A recovery skips ten times as many offsets.
+/// Least distance from an offset in a recovery's gap to the partition's end. A recovery skips ten times as many offsets.
 const GAP_MIN: u64 = keyspace::restore::REVISIONS_SKIPPED;
 
 /// The name of a group, by its kind.
@@ -133,7 +133,7 @@ async fn check_ends(link: &mut Link, offsets: Vec<BoundedOffset<'_>>) -> Result<
     }
     let found = backlogs(link, &asked, Some(Read::Strong)).await?.complete()?;
     for (&(place, offset), (group, at)) in asked.iter().zip(committers) {
-        let Some(Bounds { start, end, .. }) = found.get(place).map(|backlog| backlog.bounds) else {
+        let Some(Backlog { bounds: Bounds { start, end, .. }, lag, .. }) = found.get(place) else {
             continue;
         };
         if offset > end && matches!(group, Some(Committer::Shared(_))) {
@@ -141,7 +141,8 @@ async fn check_ends(link: &mut Link, offsets: Vec<BoundedOffset<'_>>) -> Result<
         } else if offset > end {
             return Err(Problem::from(Refusal::OutOfRange { offset, start, end }).into());
         }
-        if let Some(group) = group.filter(|_| end - offset >= GAP_MIN) {
+        // The lag leaves out each recorded gap. That of a restore only reaches the present time, so it may be short.
+        if let Some(group) = group.filter(|_| end - offset >= GAP_MIN || lag < end - offset) {
             check_gap(link, group, at, offset).await?;
         }
     }

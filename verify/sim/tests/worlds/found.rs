@@ -31,6 +31,7 @@ const FOUND: &[(&str, u64, &str)] = &[
         "a read of several copies showed this replica's as it was when it began, and said the age that it had at the end",
     ),
     ("swarm/swarm_restored_leases", 158, "a restore of a resharded keyspace assigned lease IDs again"),
+    ("swarm/swarm", 1485, "a delivery from before a restore was committed into another shard's short gap"),
     ("swarm/swarm", 315, "a read that failed at a start was reported as a damaged list of free pages"),
     ("swarm/swarm_restored_guests", 980, "a restored lease was to end while its guest's shard was cut off"),
     ("swarm/swarm", 1645, "a full memtable on a full disk kept out the entries that let replicas leave"),
