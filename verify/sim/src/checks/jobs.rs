@@ -453,7 +453,12 @@ impl JobChecker<'_> {
             (effects.counters.get(&number).copied().unwrap_or(0), effects.dead.get(&number));
         let letters = effects.letters.get(&number).map_or(&[][..], Vec::as_slice);
         let possible = || job.reports.iter().filter(|report| report.may_have_applied());
-        let counted = possible().filter(|report| report.is_counted).count() as i64;
+        // A recovery may keep an increment, and lose its ack and idempotency key in another shard. A retry then runs again.
+        let splits = |times_us: &Times| {
+            let is_repeated = |era: &&KeptState| era.at_us < times_us.end && era.may_have_split(times_us);
+            if self.may_have_shards { self.eras.iter().filter(is_repeated).count() as i64 } else { 0 }
+        };
+        let counted: i64 = possible().filter(|it| it.is_counted).map(|it| 1 + splits(&it.times_us)).sum();
         if counter > counted || counter == 0 && self.finishes(job).any(|(_, is_counted)| is_counted) {
             found.push((miscounted, format!("has the counter {counter}")));
         }

@@ -32,6 +32,7 @@ const FOUND: &[(&str, u64, &str)] = &[
     ),
     ("swarm/swarm_restored_leases", 158, "a restore of a resharded keyspace assigned lease IDs again"),
     ("swarm/swarm", 1485, "a delivery from before a restore was committed into another shard's short gap"),
+    ("swarm/swarm", 410, "the retry of a transaction that a recovery had split was expected to count once"),
     ("swarm/swarm", 315, "a read that failed at a start was reported as a damaged list of free pages"),
     ("swarm/swarm_restored_guests", 980, "a restored lease was to end while its guest's shard was cut off"),
     ("swarm/swarm", 1645, "a full memtable on a full disk kept out the entries that let replicas leave"),
