@@ -15,7 +15,8 @@ use crate::composite::commit::{self, CommitState, Step, StepOutcome};
 use crate::dispatch::command::Command;
 use crate::dispatch::entry::{LogCommand, decode_entry};
 use crate::features::idempotency::{IdempotencyKey, IdempotencyTable, Shift};
-use crate::features::{lease::LeaseCommand, streams};
+use crate::features::reshard::passes::{PassStep, is_receiving};
+use crate::features::{lease::LeaseCommand, restore::Restore, streams};
 use crate::keys::history;
 use crate::outcome::{Effect, Outcome, lease::LeaseOutcome};
 use crate::rows::records::{Records, next_row};
@@ -61,6 +62,10 @@ pub fn jump(
     let proven = rows.state(group);
     let mut gaps = jump.has_streams.then(|| Gaps::new(&*rows, group, jump.by, jump.floor)).transpose()?;
     let found = apply_unproven(rows, group, unproven, &mut gaps)?;
+    // The rows of streams fit together only when a reshard's copy is complete. An incomplete copy never serves them.
+    if is_receiving(rows, group)? {
+        gaps = None;
+    }
     Ok(Records::change(rows, group, |records| move_ahead(records, jump, proven, found, gaps.as_ref()))?)
 }
 
@@ -162,10 +167,13 @@ fn apply_unproven(
         {
             found.keys_across.extend(keys_across(command, &once.key, effect.as_ref()));
         }
-        if matches!(
+        let may_add_partitions = matches!(
             change,
             Some(Change::Create { .. } | Change::Alter { .. } | Change::Copy { .. } | Change::Restore { .. })
-        ) {
+        );
+        if may_add_partitions
+            || matches!(command, Some(Command::Restore { restore: Restore::Pass(PassStep::Open { .. }), .. }))
+        {
             open_gaps(rows, group, gaps)?;
         }
         if matches!(command, Some(Command::Lease(LeaseCommand::Grant { id: None, .. })))
@@ -199,6 +207,10 @@ fn keys_across(command: &Command, key: &IdempotencyKey, effect: Option<&Effect>)
 
 fn open_gaps(rows: &mut dyn WriteRows, group: GroupId, gaps: &mut Option<Gaps>) -> Result<(), StoreError> {
     let Some(gaps) = gaps else { return Ok(()) };
+    // A gap would make a reshard's copy differ from its source, so it waits for the copy's end.
+    if is_receiving(rows, group)? {
+        return Ok(());
+    }
     let writes = gaps.open(&*rows, group)?;
     Records::change(rows, group, |records| streams::write(records, writes).map(drop))
 }

@@ -1,16 +1,19 @@
-//! The work of a reshard's passes.
+//! The work of a reshard's passes, and a recovery that interrupts them.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use keyspace::idempotency::{Retention, Summary};
-use keyspace::reshard::DroppedData;
+use keyspace::recovery::{self, Jump};
 use keyspace::reshard::passes::{Batch, PassChange, PassStep, Sender, SenderSetup, SourceView, StepVerdict};
+use keyspace::reshard::{DroppedData, FreezeStep};
 use keyspace::{
-    Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, LeaseCommand, Restore, Terms, apply, entry,
+    Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, LeaseCommand, Outcome, Restore, Terms, apply,
+    entry,
 };
 use storage::{MemFiles, ReadRows, Store, StoreOptions};
+use stream::{Change, JobChange, JobKey, KeyRun, LabelCursor, Labels, NewRecord, Partition, RuleSet};
 use types::{
-    GroupId, LeaseId, LogPosition, Now, Sharding,
+    Entry, GroupId, LeaseId, LogPosition, Now, Sharding,
     limits::{LEASE_KEYS_MAX, SHARDS_MAX},
 };
 
@@ -139,4 +142,90 @@ fn a_new_shard_reports_a_lease_that_gets_too_many_keys_from_two_old_shards() {
     }
     assert_eq!(send(1, 0, 1), StepVerdict::TooManyLeaseKeys(id));
     assert_eq!(send(1, 0, 1), StepVerdict::TooManyLeaseKeys(id), "a repeated batch gets the same verdict");
+}
+
+/// The entries of a new shard that receives a queue with two jobs, opens, and gets a third job.
+fn entries_of_a_copied_queue() -> Vec<Entry> {
+    let mut store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
+    let terms = Terms { now: Some(NOW), clock_ms: Some(1), stream_rules: RuleSet::Sixth, ..Terms::default() };
+    let append = |count| Change::Append { stream: "s".into(), records: vec![NewRecord::default(); count] };
+    let mut change = |change: Change| match run(&mut store, OLD, &terms, &Command::Stream(change.into())) {
+        Effect::Done { outcome: Outcome::Stream { result, .. }, .. } => result.unwrap(),
+        other => panic!("{other:?}"),
+    };
+    let created = change(Change::Create { stream: "s".into(), contract: Box::default() });
+    let stream::ChangeResult::Stream(created) = created else { panic!("{created:?}") };
+    change(append(2));
+    let work = JobChange::Work { reports: Vec::new(), lease_ms: 1_000, take: None };
+    change(Change::Declare { group: "g".into(), streams: vec!["s".into()] });
+    change(Change::Jobs { group: "g".into(), change: work });
+    let mut label = |from, end| {
+        let runs = vec![KeyRun { offsets: 0..2, key: JobKey::of(Some(b"tenant")) }];
+        let labels = Box::new(Labels { from, start: 0, end, runs, continues: false });
+        match change(Change::Jobs { group: "g".into(), change: JobChange::Label(labels) }) {
+            stream::ChangeResult::Labelled(cursor) => cursor,
+            other => panic!("{other:?}"),
+        }
+    };
+    let unknown =
+        LabelCursor { at: Partition::new("s", 0), stream_id: created.id, first_token: 0, offset: 0 };
+    let cursor = label(unknown, 0);
+    assert_eq!(label(cursor, 2).offset, 2);
+    let freeze = Restore::Freeze { step: FreezeStep::Freeze, reshard: NEW.create_revision() };
+    run(&mut store, OLD, &terms, &Command::Restore { shard: 0, restore: freeze });
+
+    let setup = SenderSetup { id: 1, dropped: DroppedData::default(), batch_changes: 1 };
+    let mut view = || SourceView::take(&mut store, OLD, NOW, 1).unwrap();
+    let mut sender = Sender::new(setup, view(), Sharding::ONE, Sharding::ONE);
+    let mut steps = Vec::new();
+    let mut send = |sender: &mut Sender| {
+        while !sender.progress().is_done {
+            sender.work(1, usize::MAX).unwrap();
+            while let Some((shard, batch)) = sender.batches(1, 1).pop() {
+                steps.push(PassStep::Batch(batch));
+                sender.confirm(shard);
+            }
+        }
+    };
+    send(&mut sender);
+    sender.begin_comparison();
+    send(&mut sender);
+    sender.begin_pass(view(), BTreeSet::new(), true);
+    send(&mut sender);
+    sender.begin_close();
+    send(&mut sender);
+    steps.push(PassStep::Open { revisions: vec![store.state(OLD).revision] });
+
+    let passes = steps.into_iter().map(|step| Command::Restore { shard: 0, restore: Restore::Pass(step) });
+    let commands = passes.chain([Command::Stream(append(1).into())]);
+    let to_entry =
+        |(index, command)| Entry { index, term: 1, data: entry::encode_entry(&terms, &command).into() };
+    (1..).zip(commands).map(to_entry).collect()
+}
+
+#[test]
+fn a_recovery_may_interrupt_a_copy_at_any_entry_and_its_offsets_then_jump() {
+    const BY: u64 = 1_000;
+    let entries = entries_of_a_copied_queue();
+    for (proven, kept) in (0..=entries.len()).flat_map(|kept| (0..=kept).map(move |proven| (proven, kept))) {
+        let mut store =
+            Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
+        for Entry { index, term, data } in &entries[..proven] {
+            apply(&mut store, NEW, LogPosition { index: *index, term: *term }, data).unwrap();
+        }
+        let jump = Jump {
+            position: LogPosition { index: BY, term: 2 },
+            revision: 1 << 40,
+            has_streams: true,
+            by: BY,
+            floor: 0,
+            ids_from: 0,
+            wall_ms: 1,
+        };
+        recovery::jump(&mut store, NEW, &jump, &entries[proven..kept]).unwrap();
+        if kept + 1 >= entries.len() {
+            let ends = stream::partition_ends(&store, NEW).unwrap();
+            assert!(ends[0].end >= BY, "{proven} of {kept} entries are proven: {ends:?}");
+        }
+    }
 }
