@@ -182,6 +182,7 @@ def test_unusable_credentials_are_refused_with_the_cause(node: SecuredNode, tmp_
     good = node.credentials
     for credentials, cause in [
         (replace(good, token=WORD), "both"),
+        (replace(good, user="ann", password=WORD), "QUORATE_TOKEN_FILE or QUORATE_USER and QUORATE_PASSWORD_FILE"),
         (Credentials(token=f"{WORD}\r\nx-other: 1"), "is not a token"),
         (replace(good, token_file=tmp_path / "none"), "cannot be read"),
         (replace(good, token_file=tmp_path / "wide"), "UTF-16 without"),

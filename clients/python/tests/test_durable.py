@@ -50,6 +50,29 @@ def quorate_server() -> Iterator[Server]:
         yield server
 
 
+def test_a_late_signal_and_the_result_show_that_the_run_is_undone(
+    quorate_keyspace: Keyspace, quorate_server: Server
+) -> None:
+    @quorate_keyspace.function("order")
+    def order(run: Run, _: None) -> object:
+        run.step("reserve", lambda step: None, undo=lambda step: None)
+        return run.wait("paid", timeout_s=HOUR_S)
+
+    order.start("noticed")
+    order.start("unnoticed")
+    quorate_server.run_until_idle(order)
+    order.advance_time(HOUR_S)
+    order.signal("unnoticed", "paid", 30)
+    quorate_server.run_until_idle(order)
+    assert order.result("unnoticed") == 30
+
+    assert order.signal("noticed", "paid", 30).state == "failed"
+    with pytest.raises(RunFailed, match="resume the run if it has undone no step"):
+        order.result("noticed")
+    with pytest.raises(ConflictError, match="undone"):
+        order.resume("noticed")
+
+
 def test_a_run_repeats_no_step_across_its_waits(quorate_keyspace: Keyspace, quorate_server: Server) -> None:
     shop, keys = quorate_keyspace, list[str]()
 

@@ -81,6 +81,8 @@ class Server:
         """Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other.
         Returns the errors of the jobs, but raises a handler's failed assertion. A failed job waits for `skip_waits`,
         whatever its backoff. A durable function, or its worker, needs no handler.
+
+        Jobs beyond a queue's rate stay waiting. `group.limit(stream, unset=["rate", "key_rate"])` frees them.
         """
         attempts, errors, seen = list[object](), list[BaseException](), -1
         while seen < (seen := len(attempts)):

@@ -121,7 +121,7 @@ class RunChanged:
     """Result of a signal, a cancellation, a resumption or a deletion."""
 
     changed: bool
-    """False if the change was made before, or does not apply to the run's state."""
+    """False if the change was made before, or does not apply to the run's state. A failed run accepts signals."""
     state: RunState | None
     receipt: Receipt
 
@@ -191,7 +191,7 @@ def result_of(run: RunStatus, result: str | None) -> Any:
     if run.state == "cancelled":
         advice = "start a run with another ID"
         raise RunCancelled(Problem("RUN_CANCELLED", "applied", f"{name} was cancelled", advice, False), run)
-    advice = "mend the cause and resume the run, or start a run with another ID"
+    advice = "see its steps with `show`; resume the run if it has undone no step, or start a run with another ID"
     raise RunFailed(Problem("RUN_FAILED", "applied", f"{name} has failed: {run.error}", advice, False), run)
 
 

@@ -136,7 +136,8 @@ def authorization_header(credentials: Credentials) -> dict[str, str]:
     if (user, password, credentials.password_file) == (None, None, None):
         return _token_header(credentials)
     if credentials.token is not None or credentials.token_file is not None:
-        raise invalid("both a token and a user or password are given", "give only one kind of login")
+        advice = "give only one login; in the environment, QUORATE_TOKEN_FILE or QUORATE_USER and QUORATE_PASSWORD_FILE"
+        raise invalid("both a token and a user or password are given", advice)
     if credentials.password_file is not None:
         if password is not None:
             raise invalid("both `password` and `password_file` are given", "give only one of them")

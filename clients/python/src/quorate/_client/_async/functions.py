@@ -158,7 +158,10 @@ class AsyncFunction(NamedFunction):
         return listed(self.keyspace.client, f"{self.path}/runs", "runs", run_status, LIST_RUNS, filters)
 
     async def signal(self, id: str, name: str, value: object = None) -> RunChanged:
-        """Gives a run the value for `run.wait(name)`. Only the first signal of a name counts."""
+        """Gives a run the value for `run.wait(name)`. Only the first signal of a name counts.
+
+        A failed run keeps the signal for a resumption, so check the result's `state` to notice a late signal.
+        """
         return await self._change("signal", id=id, name=name, value=as_text(value, "the signal"))
 
     async def cancel(self, id: str) -> RunChanged:
