@@ -7,9 +7,9 @@ use node::{Op, Request};
 use types::{ErrorCode, Problem};
 
 use super::Pass;
-use crate::Gateway;
 
-fn refusal(view: &NodeView, keyspace: &str) -> Option<Problem> {
+/// The error of the etcd API's calls on a keyspace's data; `None` unless the keyspace has several shards.
+pub(crate) fn refusal(view: &NodeView, keyspace: &str) -> Option<Problem> {
     let shards = view.contract(keyspace).map(|contract| contract.shards).filter(|shards| *shards > 1)?;
     Some(Problem::not_applied(
         ErrorCode::Conflict,
@@ -21,23 +21,6 @@ fn refusal(view: &NodeView, keyspace: &str) -> Option<Problem> {
             "run `quorate keyspace reshard {keyspace} --shards 1`, or set `etcd_keyspace` to a keyspace with one shard"
         ),
     ))
-}
-
-impl Gateway {
-    /// The error of the etcd API's calls on a keyspace's data; `None` unless the keyspace has several shards.
-    pub fn etcd_shards_refusal(&self, keyspace: &str) -> Option<Problem> {
-        refusal(self.view().ok()?, keyspace)
-    }
-
-    /// The warning for an etcd API whose keyspace has several shards.
-    pub fn shards_warning(&self) -> Option<String> {
-        let policies = self.access().policies();
-        let keyspace = &policies.setup().etcd_keyspace;
-        let next_step = self.etcd_shards_refusal(keyspace).filter(|_| policies.setup().has_etcd)?.next_step;
-        Some(format!(
-            "the etcd API refuses calls on keys, since keyspace {keyspace} has several shards; {next_step}"
-        ))
-    }
 }
 
 impl Pass {

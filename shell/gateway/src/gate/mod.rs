@@ -5,7 +5,7 @@
 
 mod calls;
 mod clearance;
-mod etcd_shards;
+pub(crate) mod etcd_shards;
 mod guards;
 mod idempotency;
 mod leases;

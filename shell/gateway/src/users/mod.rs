@@ -23,6 +23,7 @@ pub use recovery::{RootToken, request_root_token};
 use crate::{
     access::{NewToken, SentCredential, Strictness},
     caller::Caller,
+    gate::etcd_shards,
     peers::PeerInbox,
     state::Gateway,
 };
@@ -116,6 +117,21 @@ impl Gateway {
     /// Whether the HTTP API has a tokens file.
     pub fn has_http_tokens(&self) -> bool {
         self.access().policies().setup().has_http_tokens
+    }
+
+    /// The error of the etcd API's calls on a keyspace's data; `None` unless the keyspace has several shards.
+    pub fn etcd_shards_refusal(&self, keyspace: &str) -> Option<Problem> {
+        etcd_shards::refusal(self.view().ok()?, keyspace)
+    }
+
+    /// The warning for an etcd API whose keyspace has several shards.
+    pub fn shards_warning(&self) -> Option<String> {
+        let policies = self.access().policies();
+        let keyspace = &policies.setup().etcd_keyspace;
+        let next_step = self.etcd_shards_refusal(keyspace).filter(|_| policies.setup().has_etcd)?.next_step;
+        Some(format!(
+            "the etcd API refuses calls on keys, since keyspace {keyspace} has several shards; {next_step}"
+        ))
     }
 
     /// A sentence for each API of this node that leaves open what another API protects.
