@@ -140,7 +140,7 @@ export class Cancelled extends Error {
 export class RunFailed extends QuorateError {
   constructor(readonly run: RunStatus) {
     const detail = `run ${run.id} of ${run.function} has failed: ${run.error}`;
-    const nextStep = 'mend the cause and resume the run, or start a run with another ID';
+    const nextStep = 'mend the cause; resume the run if it has undone no step, or start a run with another ID';
     super({ code: 'RUN_FAILED', applied: 'applied', detail, nextStep });
   }
 }

@@ -112,7 +112,11 @@ async fn list(args: &ListJobs, json: bool) -> Result<(), Failure> {
     };
     let header = ["STREAM", "PARTITION", "OFFSET", "ATTEMPTS", "DUE IN", "WORKER", "VALUE", "LAST ERROR"];
     let text = match jobs.is_empty() {
-        true => format!("no job of stream {} is {}", readable(stream.as_bytes()), args.state),
+        true => format!(
+            "no job of stream {} is {}; --state lists the others",
+            readable(stream.as_bytes()),
+            args.state
+        ),
         false => output::table(header, jobs.iter().map(row)),
     };
     let documents: Vec<Value> = jobs.iter().map(document).collect();

@@ -173,6 +173,9 @@ async fn signal(args: SignalRun, json: bool) -> Result<(), Failure> {
         (true, Some(RunState::Waiting)) => {
             format!("sent signal {name} to {run}, which keeps it for later, and waits for something else")
         }
+        (true, Some(RunState::Failed)) => {
+            format!("{run} has failed, and reads signal {name} only if it is resumed")
+        }
         (true, _) => format!("sent signal {name} to {run}"),
         (false, Some(state @ (RunState::Completed | RunState::Cancelled))) => {
             format!("{run} is {} already, and needs no signal", word(state))
