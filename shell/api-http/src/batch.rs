@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tower::Service;
 use types::{ErrorCode, Problem, SessionToken};
 
-use super::{HttpProblem, RequestState, body, fence, leaders::LEADERS, options, params, path, receipt};
+use super::{HttpProblem, RequestState, body, fence, leaders::LEADERS, options, params, receipt};
 use crate::route::{
     Content, Route,
     parameters::{CLIENT, DEADLINE, FENCE, SESSION},
@@ -184,9 +184,6 @@ fn request(part: BatchRequest, from: &HeaderMap, deadline: Instant) -> Result<Re
         _ => return Err(invalid("the body is one of `json`, `text` and `base64`".to_owned())),
     };
     let uri: Uri = part.path.parse().map_err(|error| invalid(format!("path: {error}")))?;
-    if matches!(path::rest(&uri, ""), Some("watch" | "outcomes")) || uri.path() == "/v1/batch" {
-        return Err(invalid("a batch cannot contain watches or batches".to_owned()));
-    }
     let mut request = Request::new(Body::from(body));
     (*request.uri_mut(), *request.method_mut()) = (uri, method(part.method));
     request.extensions_mut().insert(Deadline(deadline));
@@ -219,6 +216,11 @@ fn method(method: BatchMethod) -> Method {
         BatchMethod::Patch => Method::PATCH,
         BatchMethod::Delete => Method::DELETE,
     }
+}
+
+/// Answers in place of a route that is excluded from batches.
+pub(super) async fn excluded(method: Method, uri: Uri) -> HttpProblem {
+    HttpProblem::invalid(format!("a batch cannot contain {method} {}", uri.path()), "send this request alone")
 }
 
 fn full() -> HttpProblem {

@@ -129,7 +129,8 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
 fn router(api: Arc<HttpApi>) -> Router {
     let measured = |handler, path| layers::measured(handler, path, api.clone());
     let no_method = |path| measured(AnyHandler::new(no_method), path);
-    let parts = route::router(routes(Router::new()).filter(|route| route.is_batchable), measured, no_method)
+    let inside = routes(Router::new()).map(|route| route.inside_batch(AnyHandler::new(batch::excluded)));
+    let parts = route::router(inside, measured, no_method)
         .fallback_service(measured(AnyHandler::new(no_route), OTHER_ROUTE));
     let guarded = |handler, path| measured(layers::guarded(handler, api.clone()), path);
     // The console's files need no login.
@@ -139,7 +140,7 @@ fn router(api: Arc<HttpApi>) -> Router {
 
 async fn no_route(uri: Uri) -> HttpProblem {
     HttpProblem::invalid(
-        format!("the path {} does not exist", uri.path()),
+        format!("the API has no path {}", uri.path()),
         "GET /v1/openapi.json lists the paths",
     )
     .with_status(StatusCode::NOT_FOUND)

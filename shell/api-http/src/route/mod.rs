@@ -38,7 +38,7 @@ pub(crate) struct Route {
     pub(crate) body: Option<RequestBody>,
     pub(crate) responses: Vec<(u16, Content)>,
     pub(crate) errors: BTreeSet<u16>,
-    pub(crate) is_batchable: bool,
+    is_batchable: bool,
     may_end_empty: bool,
     handler: AnyHandler,
 }
@@ -121,6 +121,11 @@ impl Route {
     /// Excludes the route from batches, for example because its response does not end by itself.
     pub(crate) fn not_in_batches(self) -> Route {
         Route { is_batchable: false, ..self }
+    }
+
+    /// The route as a batch serves it: with the handler `excluded` if it is excluded from batches.
+    pub(crate) fn inside_batch(self, excluded: AnyHandler) -> Route {
+        if self.is_batchable { self } else { Route { handler: excluded, ..self } }
     }
 
     /// Also serves the path with an empty last parameter, so that the handler can reject an empty key precisely.

@@ -87,6 +87,31 @@ async fn each_request_of_a_batch_is_answered_as_it_would_be_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_tells_an_excluded_request_from_an_unknown_path() {
+    let (_directory, node) = node().await;
+    for (method, path, status, reason) in [
+        ("GET", "/v1/audit", 400, "a batch cannot contain GET"),
+        ("GET", "/v1/events", 400, "a batch cannot contain GET"),
+        ("GET", "/v1/backup", 400, "a batch cannot contain GET"),
+        ("GET", "/v1/keyspaces/default/collections/a", 400, "a batch cannot contain GET"),
+        ("GET", "/v1/keyspaces/default/watch", 400, "a batch cannot contain GET"),
+        ("POST", "/v1/keyspaces/default/reshard/start", 400, "a batch cannot contain POST"),
+        ("POST", "/v1/batch", 400, "a batch cannot contain POST"),
+        ("GET", "/v1/nothing", 404, "the API has no path"),
+    ] {
+        let answered = batch(&node, json!([{"method": method, "path": path}])).await;
+        let (answer, problem) = (&answered["answers"][0], &answered["answers"][0]["json"]);
+        assert_eq!(
+            (&answer["status"], &problem["applied"]),
+            (&json!(status), &json!("not_applied")),
+            "{answer}"
+        );
+        assert!(problem["detail"].as_str().unwrap().contains(&format!("{reason} {path}")), "{answer}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_begins_no_more_than_it_can_answer() {
     let (_directory, node) = node().await;
     let key = "/v1/keyspaces/default/keys/large";
