@@ -16,15 +16,15 @@ Examples:
   quorate bench failover --kills 20
   quorate bench --target etcd --endpoints http://127.0.0.1:2379 --workload put,range --clients 64
 
-Durable quorum writes and then strong reads are measured for each number of clients, in two runs. The
-first run measures the throughput: each client sends its next request when it has the last response.
-The second run has a fixed rate. Its latencies count from when a request should have been sent, so a
-stall counts for every request that it delayed (no coordinated omission). All keys begin with
+Durable quorum writes and then strong reads are measured for each number of clients, in two runs. The \
+first run measures the throughput: each client sends its next request when it has the last response. \
+The second run has a fixed rate. Its latencies count from when a request should have been sent, so a \
+stall counts for every request that it delayed (no coordinated omission). All keys begin with \
 quorate-bench/, and are deleted afterwards.
 
-With --target etcd, the endpoints serve the etcd v3 API: those of etcd, or of Quorate. Each workload
-and number of clients is measured in a closed loop: operations per second, latencies, and, with
---server-pid, the servers' resource usage. --rate sets the total number of requests per second, so
+With --target etcd, the endpoints serve the etcd v3 API: those of etcd, or of Quorate. Each workload \
+and number of clients is measured in a closed loop: operations per second, latencies, and, with \
+--server-pid, the servers' resource usage. --rate sets the total number of requests per second, so \
 that two systems can be compared under the same load."
 )]
 pub struct Bench {
@@ -172,8 +172,8 @@ Examples:
   quorate bench failover --kills 20
   quorate bench failover --nodes 5 --json
 
-Starts a separate cluster, kills its leader with SIGKILL, and measures the time until the remaining
-nodes acknowledge a write that began after the kill. Then waits until the killed node has returned
+Starts a separate cluster, kills its leader with SIGKILL, and measures the time until the remaining \
+nodes acknowledge a write that began after the kill. Then waits until the killed node has returned \
 and caught up, and repeats.")]
 pub struct Failover {
     /// Number of kills

@@ -11,8 +11,8 @@ Examples:
   quorate mcp --read-only --keyspace prices --calls-per-minute 30
   quorate mcp --token-file planner.token
 
-The command serves the Model Context Protocol on standard input and output. An agent's program starts one process for
-each agent. docs/reference/agents.md describes the tools for keys, streams and runs.
+The command serves the Model Context Protocol on standard input and output. An agent's program starts one process for \
+each agent. docs/reference/agents.md describes the tools for keys, streams and runs. \
 The agent has the permissions of the login, which the cluster enforces.")]
 pub struct Mcp {
     /// Name of the agent in the ledger and in the list of lost writes

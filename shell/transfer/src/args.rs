@@ -58,21 +58,21 @@ impl EtcdConnection {
 #[command(after_help = "\
 Examples:
   quorate migrate --from-etcd 10.0.0.1:2379,10.0.0.2:2379     follows until Ctrl-C, then cuts over
-  quorate migrate --from-etcd 10.0.0.1:2379 --cut-over        copies once, for an etcd without writers
+  quorate migrate --from-etcd 10.0.0.1:2379 --cut-over        copies once, if etcd has no writers
   quorate migrate --from-etcd 10.0.0.1:2379 --until-idle-s 30 cuts over after 30 s without a change
   quorate migrate --from-etcd 10.0.0.1:2379 --resume          continues after an interruption
-  quorate migrate --from-etcd 10.0.0.1:2379 --from-etcd-cacert ca.pem --from-etcd-cert me.pem --from-etcd-key me.key
-                                                              an etcd with TLS and client certificates
+  quorate migrate --from-etcd 10.0.0.1:2379 --from-etcd-cacert ca.pem \\
+    --from-etcd-cert me.pem --from-etcd-key me.key            with TLS and client certificates
   quorate migrate --from-redis 10.0.0.1:6379 --to-redis 10.0.1.1:6379
                                                               copies all databases of Redis
   quorate migrate --from-redis 10.0.0.1:6379/0 --to-redis 10.0.1.1:6379/2
-                                                              copies only database 0, into database 2
+                                                              copies database 0 into database 2
 
-From etcd: copies every key and lease, then every change as it happens. The cut-over makes the copy equal to etcd's
-keys at one revision, and compares a hash of both. Stop etcd's writers first: a later write fails the command.
+From etcd: copies every key and lease, then every change as it happens. The cut-over makes the copy equal to etcd's \
+keys at one revision, and compares a hash of both. Stop etcd's writers first: a later write fails the command. \
 Revisions continue above etcd's: see docs/operating/migrate-from-etcd.md.
 
-From Redis: copies the keys that differ, then compares both sides. Stop the writers, and repeat it with --resume.
+From Redis: copies the keys that differ, then compares both sides. Stop the writers, and repeat it with --resume. \
 See docs/operating/migrate-from-redis.md.")]
 pub struct Migrate {
     /// Client addresses of etcd, HOST:PORT, separated by commas; the first that responds is used
@@ -150,9 +150,9 @@ Examples:
   quorate import /usr/share/doc --prefix doc/
   quorate import ./site --retry-for-s 300
 
-Regular files with any bytes and any names, symbolic links (as links) and empty directories. Files
-larger than 1.5 MiB are split over several keys. Other files are listed as not imported; the exit code is then 1.
-The import waits for failed nodes. If it gives up, run it again: it replaces existing files.
+Regular files with any bytes and any names, symbolic links (as links) and empty directories. Files \
+larger than 1.5 MiB are split over several keys. Other files are listed as not imported; the exit code is then 1. \
+The import waits for failed nodes. If it gives up, run it again: it replaces existing files. \
 Files in the store that are not in DIR are kept. docs/reference/files-as-keys.md describes the layout.")]
 pub struct Import {
     /// The directory
@@ -181,8 +181,8 @@ Examples:
   quorate export ./restored --prefix doc/
   quorate export --etcd-snapshot snapshot.db       a file for `etcdutl snapshot restore`
 
-Nothing is written outside DIR. Keys that are not paths in it, such as `/x`, `a//b` or `../x`, are written to
-DIR/.quorate-keys, and an import restores them from there. A split file is exported completely or not at all.
+Nothing is written outside DIR. Keys that are not paths in it, such as `/x`, `a//b` or `../x`, are written to \
+DIR/.quorate-keys, and an import restores them from there. A split file is exported completely or not at all. \
 For backups, use `quorate backup`.")]
 pub struct Export {
     /// The directory; created if it does not exist

@@ -61,7 +61,7 @@ pub enum BackupRead {
     mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
     after_help = "\
 Examples:
-  quorate backup cluster.qbk                       all keyspaces, streams and users, while they are in use
+  quorate backup cluster.qbk                       all keyspaces, streams and users, while in use
   quorate backup orders.qbk --keyspace orders
   quorate backup - | ssh vault 'cat > cluster.qbk'
   quorate backup --to s3://backups/orders          store only the segments that the repository lacks
@@ -70,8 +70,8 @@ Examples:
   quorate backup last.qbk --data-dir node-0        from a stopped node
   quorate backup --check cluster.qbk               verify a file, and list its contents
 
-The file gets its name when it is complete. It contains password hashes, and only its owner can read it. The command
-names the data that it omits, and exits with code 1 unless your options leave that data out.
+The file gets its name when it is complete. It contains password hashes, and only its owner can read it. The command \
+names the data that it omits, and exits with code 1 unless your options leave that data out. \
 docs/operating/backup.md lists the contents of a backup."
 )]
 pub struct Backup {
@@ -143,8 +143,8 @@ Examples:
   quorate restore cluster.qbk --replace --replace-users
   quorate restore cluster.qbk --dry-run            verify the file, and list its contents
 
-The whole backup is verified before anything is changed. Keyspaces that already have keys, or streams of the backup, are
-rejected unless --replace is given. To continue an interrupted restore, run the same command again."
+The whole backup is verified before anything is changed. Keyspaces that already have keys, or streams of the backup, \
+are rejected unless --replace is given. To continue an interrupted restore, run the same command again."
 )]
 pub struct Restore {
     /// The backup.

@@ -17,13 +17,13 @@ Examples:
   quorate lost-writes --acknowledge all
   quorate lost-writes --data-dir OLD --plan RECOVERY-PLAN-1.json
 
-Writes with ack = leader are acknowledged before a majority has them, so a failover may lose them.
-Each lost write is listed when its old leader is back; until then, the list has a bound. Items stay
+Writes with ack = leader are acknowledged before a majority has them, so a failover may lose them. \
+Each lost write is listed when its old leader is back; until then, the list has a bound. Items stay \
 listed until they are acknowledged. The list also names the losses of a recovery.
 
-After a recovery or a promotion, --data-dir lists the lost keys, records, offsets and settings from the disk
-of a removed node, or from a survivor's earlier copy. The node must be stopped, and its disk is not changed.
-The list may have writes that were never acknowledged. Notes on standard error say where it is incomplete.
+After a recovery or a promotion, --data-dir lists the lost keys, records, offsets and settings from the disk \
+of a removed node, or from a survivor's earlier copy. The node must be stopped, and its disk is not changed. \
+The list may have writes that were never acknowledged. Notes on standard error say where it is incomplete. \
 With --json, each line is one write or note, and the last line has the counts. `quorate reapply` reads it."))]
 pub struct LostWrites {
     /// Only writes of this keyspace
@@ -49,18 +49,18 @@ pub struct LostWrites {
     mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("Only writes of this keyspace")),
     after_help = "\
 Examples:
-  quorate lost-writes --data-dir OLD-0 --plan RECOVERY-PLAN-1.json --json > 0.jsonl     for each old disk
-  quorate reapply 0.jsonl 1.jsonl 2.jsonl                                              shows the plan
+  quorate lost-writes --data-dir OLD-0 --plan RECOVERY-PLAN-1.json --json > 0.jsonl   for each disk
+  quorate reapply 0.jsonl 1.jsonl 2.jsonl                                             shows the plan
   quorate reapply 0.jsonl 1.jsonl 2.jsonl --yes
   quorate reapply 0.jsonl --keyspace shop --prefix order/ --stream orders --yes
 
-A key gets its last lost value, unless it has changed since the recovery. Records are appended to their
-partitions in their old order, with new offsets. The parts of a lost transaction are written separately.
-Leave out the writes that your programs have repeated: select by the options, or remove lines from the list.
-Runs, workers and consumers repeat their lost transactions. Where a keyspace has lost their progress, only
+A key gets its last lost value, unless it has changed since the recovery. Records are appended to their \
+partitions in their old order, with new offsets. The parts of a lost transaction are written separately. \
+Leave out the writes that your programs have repeated: select by the options, or remove lines from the list. \
+Runs, workers and consumers repeat their lost transactions. Where a keyspace has lost their progress, only \
 the writes that you select with --prefix and --stream are made.
 
-Each write is made once, also after an interruption or with another disk's list, since the command keeps
+Each write is made once, also after an interruption or with another disk's list, since the command keeps \
 receipts in keys below quorate/reapplied/. Delete these keys once you need the lists no more.
 
 Exit code 4 means that --yes has left writes out. The output names each of them, with its reason."

@@ -30,8 +30,8 @@ Examples:
   quorate repository check s3://backups/orders
   quorate repository prune /srv/backups --keep-last 3 --keep-within 14d --dry-run
 
-`quorate backup --to` writes to a repository, and `quorate restore --from` reads from it. These commands need neither a
-cluster nor the key of an encrypted backup. docs/operating/backup.md lists the AWS_* variables for S3.")]
+`quorate backup --to` writes to a repository, and `quorate restore --from` reads from it. These commands need \
+neither a cluster nor the key of an encrypted backup. docs/operating/backup.md lists the AWS_* variables for S3.")]
 pub struct RepositoryArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -55,7 +55,7 @@ Examples:
   quorate repository prune /srv/backups --keep-last 3 --keep-within 14d
   quorate repository prune /srv/backups        only the leftovers of interrupted backups
 
-A backup stays if any rule keeps it. The rules apply separately to each cluster, and there to the whole backups, the
+A backup stays if any rule keeps it. The rules apply separately to each cluster, and there to the whole backups, the \
 partial backups and those of each single keyspace. The newest complete backup of every keyspace always stays.")]
     Prune(PruneRepository),
 }

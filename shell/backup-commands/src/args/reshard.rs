@@ -21,18 +21,18 @@ const OF_START: [&str; 7] = ["hash", "drop", "force", "without_standby", "pause_
     mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP)),
     after_help = "\
 Examples:
-  quorate keyspace reshard orders --shards 12 --dry-run    the time, the disk space, and the effects on clients
+  quorate keyspace reshard orders --shards 12 --dry-run    time, disk space and effects on clients
   quorate keyspace reshard orders --shards 12
   quorate keyspace reshard orders --shards 12 --pause-max 2s
   quorate keyspace reshard orders --shards 12 --detach     start it, and return at once
   quorate keyspace reshard orders --status                 the progress, or the last outcome
   quorate keyspace reshard orders --cancel
 
-The nodes copy the keyspace in passes while it serves. It then pauses for the last pass, usually for less than a second.
-The cluster runs the reshard, and the command watches it. Ctrl-C stops only the command: --wait follows the reshard
-again, and --cancel ends it. A cancelled or failed reshard leaves the keyspace as it was.
-In a cluster with standby nodes, the pause lasts until these nodes have the new shards too. The reshard is refused
-while too few of them run, and fails if too few have run for 10 s."
+The nodes copy the keyspace in passes while it serves. It then pauses for the last pass, usually for less than a \
+second. The cluster runs the reshard, and the command watches it. Ctrl-C stops only the command: --wait follows the \
+reshard again, and --cancel ends it. A cancelled or failed reshard leaves the keyspace as it was. In a cluster with \
+standby nodes, the pause lasts until these nodes have the new shards too. The reshard is refused while too few of \
+them run, and fails if too few have run for 10 s."
 )]
 pub struct Reshard {
     /// Name of the keyspace

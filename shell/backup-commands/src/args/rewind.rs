@@ -15,10 +15,10 @@ Examples:
   quorate rewind --prefix '' --to 2026-03-01T09:30:00Z     all keys; asks before it writes
   quorate rewind --prefix config/ --to-revision 1041 --yes
 
-Keys get their earlier values as new writes, and keys that were created since are deleted. A key that
-changes after the differences were shown is skipped, and the exit code is then 4. It is 1 if a live key,
-such as a Redis list, cannot be rewound. The history reaches back one hour by default (history_ttl_s of
-the contract). A retry of a rewound write with its idempotency key gets the first response, and is not
+Keys get their earlier values as new writes, and keys that were created since are deleted. A key that \
+changes after the differences were shown is skipped, and the exit code is then 4. It is 1 if a live key, \
+such as a Redis list, cannot be rewound. The history reaches back one hour by default (history_ttl_s of \
+the contract). A retry of a rewound write with its idempotency key gets the first response, and is not \
 applied again. docs/reference/rewind.md has the details."
 )]
 pub struct Rewind {

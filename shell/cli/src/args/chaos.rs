@@ -42,13 +42,13 @@ Examples:
   quorate chaos run all --start-etcd /usr/bin/etcd
   quorate chaos run quiet --etcd http://127.0.0.1:2379,http://127.0.0.1:22379
 
-The command starts a cluster of this program on 127.0.0.1 in a temporary directory, injects the scenario's
-faults while clients send requests, heals the cluster, and checks the clients' histories. Ctrl-C ends the
-faults early, then heals and checks; a second Ctrl-C stops immediately. Only processes that the command
+The command starts a cluster of this program on 127.0.0.1 in a temporary directory, injects the scenario's \
+faults while clients send requests, heals the cluster, and checks the clients' histories. Ctrl-C ends the \
+faults early, then heals and checks; a second Ctrl-C stops immediately. Only processes that the command \
 started are ended.
 
-Faults that cannot be injected into real processes, or not on this machine, are reported as skipped. The
-seed determines the schedule of faults, but not how the processes react. To analyse a failed run, read its
+Faults that cannot be injected into real processes, or not on this machine, are reported as skipped. The \
+seed determines the schedule of faults, but not how the processes react. To analyse a failed run, read its \
 report and its histories (--history), which `quorate check` can check again.
 
 Exit codes: 0 valid, 1 invalid, 2 the scenario could not run, or wrong usage, 3 undecided (not a pass).")]
@@ -104,9 +104,9 @@ Examples:
   quorate chaos swarm --features kafka_transactions,restore --python venv/bin/python
   quorate chaos swarm --seed 7 --exact --features payments,reshard,crashes --steps
 
-Each seed draws some features, starts its own cluster on 127.0.0.1, and takes about a minute.
-Clients of the HTTP, Kafka and Redis APIs share one keyspace, and continue through the faults and
-commands. `quorate chaos list` describes the features. Features that cannot run are reported as
+Each seed draws some features, starts its own cluster on 127.0.0.1, and takes about a minute. \
+Clients of the HTTP, Kafka and Redis APIs share one keyspace, and continue through the faults and \
+commands. `quorate chaos list` describes the features. Features that cannot run are reported as \
 skipped. A failed seed keeps its history, logs and data, and the next seed begins.
 
 Exit codes: 0 valid, 1 invalid, 2 a seed could not run, or wrong usage, 3 interrupted (not a pass).")]

@@ -8,22 +8,23 @@ use super::units;
 
 /// `quorate check`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = r#"Examples:
+#[command(after_help = "\
+Examples:
   quorate check history.jsonl
   quorate check history.jsonl --svg counterexample.svg
   quorate check transactions.jsonl --checker strict-serializable --json
   quorate check --list
 
-A history has one event per line, in the order of recording. This history is invalid, because the read
-began after the write had ended, but did not see it:
-  {"process":1,"type":"invoke","time_us":10,"op":{"f":"write","key":"x","value":"a"}}
-  {"process":1,"type":"ok","time_us":20,"op":{"f":"write","key":"x","value":"a"}}
-  {"process":2,"type":"invoke","time_us":30,"op":{"f":"read","key":"x"}}
-  {"process":2,"type":"ok","time_us":40,"op":{"f":"read","key":"x","value":null}}
-docs/reference/history-format.md describes the format. The command needs no cluster, and accepts histories
-of any system.
+A history has one event per line, in the order of recording. This history is invalid, because the read began after \
+the write had ended, but did not see it:
+  {\"process\":1,\"type\":\"invoke\",\"time_us\":10,\"op\":{\"f\":\"write\",\"key\":\"x\",\"value\":\"a\"}}
+  {\"process\":1,\"type\":\"ok\",\"time_us\":20,\"op\":{\"f\":\"write\",\"key\":\"x\",\"value\":\"a\"}}
+  {\"process\":2,\"type\":\"invoke\",\"time_us\":30,\"op\":{\"f\":\"read\",\"key\":\"x\"}}
+  {\"process\":2,\"type\":\"ok\",\"time_us\":40,\"op\":{\"f\":\"read\",\"key\":\"x\",\"value\":null}}
+docs/reference/history-format.md describes the format. The command needs no cluster, and accepts histories of any \
+system.
 
-Exit codes: 0 valid, 1 invalid, 2 no history or wrong usage, 3 undecided (not a pass)."#)]
+Exit codes: 0 valid, 1 invalid, 2 no history or wrong usage, 3 undecided (not a pass).")]
 pub struct Check {
     /// The history, as JSON lines; `-` is standard input
     #[arg(required_unless_present = "list")]

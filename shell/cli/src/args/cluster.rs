@@ -17,12 +17,12 @@ Examples:
   quorate dev add                           in another terminal: start a further node
   quorate dev remove 0                      in another terminal: retire node 0
 
-Node i (from 0) serves HTTP on 127.0.0.1:(BASE + i), etcd's API on BASE + 200 + i, Redis' clients on
-BASE + 300 + i, Redis Cluster's clients on BASE + 350 + i, Kafka's clients on BASE + 400 + i, and
-listens for peers on BASE + 100 + i.
-The directory holds cluster.toml, the certificate authority in tls/, each node's data in node-i/
-and its log in node-i.log. Run the command again with the same directory to restart the cluster.
-A node that dies is restarted, unless it has failed to start 5 times in a row.
+Node i (from 0) serves HTTP on 127.0.0.1:(BASE + i), etcd's API on BASE + 200 + i, Redis' clients on \
+BASE + 300 + i, Redis Cluster's clients on BASE + 350 + i, Kafka's clients on BASE + 400 + i, and \
+listens for peers on BASE + 100 + i. \
+The directory holds cluster.toml, the certificate authority in tls/, each node's data in node-i/ \
+and its log in node-i.log. Run the command again with the same directory to restart the cluster. \
+A node that dies is restarted, unless it has failed to start 5 times in a row. \
 Ctrl-C stops all nodes; their data stays. A second Ctrl-C kills them.")]
 pub struct Dev {
     /// A change of the running cluster.
@@ -81,12 +81,13 @@ Examples:
   quorate dev add --zone b
   quorate dev add --data-dir /tmp/q
 
-The running `quorate dev` invites the next number, issues its certificate, and starts the node. A single node is first
-prepared and restarted. A second node stays a learner until you add a third node.
+The running `quorate dev` invites the next number, issues its certificate, and starts the node. A single node is first \
+prepared and restarted. A second node stays a learner until you add a third node. \
 After `quorate access enable`, log in as a user with the action operate.
 
-To rehearse the loss of a region, start `quorate dev` with --no-restart, add standby nodes, kill the voters, and run
-`quorate recover run` with the directory of a standby node. The lost nodes are not started again, and their files stay.")]
+To rehearse the loss of a region, start `quorate dev` with --no-restart, add standby nodes, kill the voters, and run \
+`quorate recover run` with the directory of a standby node. The lost nodes are not started again, and their files \
+stay.")]
     Add(DevAdd),
     /// Retire a node of the running cluster, and wait until it has handed over its data.
     Remove(DevRemove),
@@ -142,14 +143,14 @@ Examples:
   quorate server --config /etc/quorate/server.toml
   quorate server --config /etc/quorate/server.toml --check               check the file
   quorate server --data-dir /var/lib/quorate --cluster-id 6f1c…          a single node
-  quorate server --data-dir /var/lib/quorate --join-token 3.token        a node that `quorate node add` invited
+  quorate server --data-dir /var/lib/quorate --join-token 3.token        after `quorate node add`
 
   quorate server --node 0 --data-dir /var/lib/quorate --http 10.0.0.1:7400 \\
       --peer-listen 10.0.0.1:7500 --member 0=10.0.0.1:7500 --member 1=10.0.0.2:7500 \\
       --member 2=10.0.0.3:7500 --cluster-id 6f1c…(32 hexadecimal digits) \\
       --tls-ca ca.pem --tls-cert node-0.pem --tls-key node-0.key
 
-docs/reference/configuration.md describes every key of the file. Flags override the file. Logs go to standard error.
+docs/reference/configuration.md describes every key of the file. Flags override the file. Logs go to standard error. \
 After SIGTERM or Ctrl-C, the node responds to all accepted requests, then stops.")]
 pub struct Server {
     /// Configuration file (TOML); limits and timing can be set only there

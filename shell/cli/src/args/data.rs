@@ -41,11 +41,11 @@ Examples:
   quorate put n 2 --if-revision 41       only if it was last modified at revision 41
   quorate put n 2 --idempotency-key $(uuidgen)
 
-Exit code 4 if the condition of --if-absent or --if-revision does not hold. A write of unknown outcome
-is retried only with an idempotency key; without one, read the key to find out. Keys have up to 4 KiB,
+Exit code 4 if the condition of --if-absent or --if-revision does not hold. A write of unknown outcome \
+is retried only with an idempotency key; without one, read the key to find out. Keys have up to 4 KiB, \
 values up to 1.5 MiB.
 
-Exit code 7 if a node without a majority accepted the write provisionally (on_partition = degrade):
+Exit code 7 if a node without a majority accepted the write provisionally (on_partition = degrade): \
 see `quorate provisional --help`. A write with --ack or a condition is never provisional.")]
 pub struct Put {
     /// The key.
@@ -176,7 +176,7 @@ Examples:
   quorate delete greeting --if-revision 41
   quorate delete --prefix users/         counts the keys, and asks first
 
-Exit code 3 if the key does not exist, 4 if it is not at the expected revision, 7 if the deletion
+Exit code 3 if the key does not exist, 4 if it is not at the expected revision, 7 if the deletion \
 is provisional. --prefix deletes in one transaction, so it has the limits of `quorate txn`.")]
 pub struct Delete {
     /// The key.
@@ -205,8 +205,8 @@ Examples:
   quorate list users/ --values
   quorate list --json | jq -r '.items[].key'
 
-One key per line, in order of bytes; bytes that are not printable UTF-8 are escaped as \\xNN.
-A strong list is one snapshot, also of several shards. --json prints its position, after which
+One key per line, in order of bytes; bytes that are not printable UTF-8 are escaped as \\xNN. \
+A strong list is one snapshot, also of several shards. --json prints its position, after which \
 `quorate watch --after` continues.")]
 pub struct List {
     /// Only keys with this prefix

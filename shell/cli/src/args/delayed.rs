@@ -13,8 +13,8 @@ Examples:
   quorate delayed move emails remind/17 --delay-ms 2h
   quorate delayed cancel emails remind/17
 
-A delayed record is durable at once, and is appended when it is due. Until then it has an ID: its
-name, or an assigned ID such as @0-17, which `quorate stream put` prints. `quorate stream show`
+A delayed record is durable at once, and is appended when it is due. Until then it has an ID: its \
+name, or an assigned ID such as @0-17, which `quorate stream put` prints. `quorate stream show` \
 counts the records. docs/reference/schedules.md has the rules.")]
 pub struct DelayedArgs {
     /// The subcommand.
@@ -55,8 +55,8 @@ Exit code 3 if no record waits under the ID.")]
 Examples:
   quorate delayed cancel emails remind/17
 
-After exit code 0, the record never appears. Exit code 3 if it was appended or cancelled before, or
-if the record or its stream never existed. `quorate txn --help` shows a cancellation together with
+After exit code 0, the record never appears. Exit code 3 if it was appended or cancelled before, or \
+if the record or its stream never existed. `quorate txn --help` shows a cancellation together with \
 other writes.")]
     Cancel(CancelRecord),
 }

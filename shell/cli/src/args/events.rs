@@ -12,7 +12,7 @@ Examples:
   quorate events --problems --since 2026-03-01T22:00:00Z --until 2026-03-02T06:00:00Z
   quorate events --json | jq '.events[] | select(.kind == \"elected\")'
 
-The command needs no majority. During a partition, name an endpoint on each side.
+The command needs no majority. During a partition, name an endpoint on each side. \
 docs/operating/observe.md lists the kinds of events.")]
 pub struct Events {
     /// Only events from this time on: a time with its zone, or an age such as 12h

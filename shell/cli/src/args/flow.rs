@@ -57,9 +57,9 @@ Examples:
   quorate jobs limit senders hooks --key acme --unset key_rate   it inherits the rate again
   quorate jobs limit senders hooks --rate 600/m        for all keys together
 
-A job's key is the key of its record, such as a customer. A limit holds for all workers together,
-and drops no job. Limits that you do not name keep their values, and a lower limit stops no running
-job. The limits of keys need a stream with one partition, and do not apply to jobs without a key.
+A job's key is the key of its record, such as a customer. A limit holds for all workers together, \
+and drops no job. Limits that you do not name keep their values, and a lower limit stops no running \
+job. The limits of keys need a stream with one partition, and do not apply to jobs without a key. \
 docs/reference/flow-control.md has the rules.")]
 pub struct LimitJobs {
     /// Most running jobs of each key

@@ -6,6 +6,9 @@ use clap::{Command, CommandFactory, error::ErrorKind};
 
 use super::{Cli, style::STYLES};
 
+/// The width at which clap wraps the help, unless the terminal is narrower.
+pub(super) const COLUMNS_MAX: usize = 100;
+
 /// A group of commands. A command joins it with `#[command(display_order = Purpose::Data)]`.
 #[derive(Clone, Copy)]
 pub enum Purpose {
@@ -59,7 +62,8 @@ pub fn with_grouped_help(error: clap::Error, line: &[OsString]) -> clap::Error {
 
 /// Lets clap align and wrap all commands as one list, and inserts a heading before the first command of each group.
 fn grouped_commands(root: &Command) -> String {
-    let mut list = Command::new("list").styles(STYLES).max_term_width(100).help_template("{subcommands}");
+    let mut list =
+        Command::new("list").styles(STYLES).max_term_width(COLUMNS_MAX).help_template("{subcommands}");
     let mut headings = Vec::new();
     for (purpose, heading) in HEADINGS {
         let members =

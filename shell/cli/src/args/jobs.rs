@@ -30,8 +30,8 @@ Examples:
   quorate jobs limit senders emails --key-rate 10/s    for each key, such as a customer
   quorate jobs keys senders emails                     why each key waits
 
-In a shared group, each record of a stream is a job, which one worker takes and finishes alone.
-`quorate stream put` adds a job, and `quorate stream work` is a worker.
+In a shared group, each record of a stream is a job, which one worker takes and finishes alone. \
+`quorate stream put` adds a job, and `quorate stream work` is a worker. \
 docs/reference/jobs.md has the rules.")]
 pub struct JobsArgs {
     /// The subcommand.
@@ -56,7 +56,7 @@ Examples:
   OLDEST     the age of the oldest job that is neither finished nor dead
   WAIT       the time for which a ready job has waited; it grows if the workers are too few
 
-WAIT ignores the jobs that a limit or a pause holds back. A queue with limits or keys has further
+WAIT ignores the jobs that a limit or a pause holds back. A queue with limits or keys has further \
 lines, which `quorate jobs keys --help` explains.")]
     Show(NamedGroup),
     /// List a stream's jobs in one state, with their attempts and last errors.
@@ -66,7 +66,7 @@ Examples:
   quorate jobs list senders emails --state running     with each job's worker
   quorate jobs list senders emails --state dead --limit 500 --json
 
-DUE IN is the rest of a running job's lease, or of a retrying job's wait. Values and errors are
+DUE IN is the rest of a running job's lease, or of a retrying job's wait. Values and errors are \
 shortened, except with --json.")]
     List(ListJobs),
     /// End the wait of a retrying or dying job, so that a worker takes it now.
@@ -85,8 +85,8 @@ Examples:
   quorate jobs cancel senders emails --all-dead
   quorate jobs cancel senders emails --key acme
 
-The worker of a running job loses its lease. The record stays in its stream. Exit code 4 if no
-unfinished job is at that offset. --key spares the running jobs, which may fail and retry, so pause
+The worker of a running job loses its lease. The record stays in its stream. Exit code 4 if no \
+unfinished job is at that offset. --key spares the running jobs, which may fail and retry, so pause \
 the key first to be rid of all its jobs.")]
     Cancel(CancelJobs),
     /// Let dead jobs run again, with new attempts.
@@ -95,7 +95,7 @@ Examples:
   quorate jobs return senders emails --offset 18
   quorate jobs return senders emails --all
 
-A returned job keeps its offset, and runs again only in this group. Exit code 4 if the job at the
+A returned job keeps its offset, and runs again only in this group. Exit code 4 if the job at the \
 offset is not dead.")]
     Return(ReturnJobs),
     /// Show or change the limits of a queue, of each of its keys, or of one key.
@@ -106,7 +106,7 @@ Examples:
   quorate jobs pause senders hooks
   quorate jobs pause senders hooks --key acme
 
-Running jobs continue, and producers can still add jobs. The pause lasts until `quorate jobs resume`,
+Running jobs continue, and producers can still add jobs. The pause lasts until `quorate jobs resume`, \
 and holds only for this group. The waiting jobs count towards the stream's retention_bytes.")]
     Pause(NamedQueue),
     /// End the pause of a queue, or the pause, the snooze and the open breaker of one key.
@@ -224,11 +224,11 @@ Examples:
   quorate stream work urgent emails --group senders -- ./send.sh     prefers the jobs of `urgent`
   quorate stream work images --group thumbs --until-idle -- sh -c 'cat > $QUORATE_JOB_OFFSET.png'
 
-The record's value is the program's standard input. The variables QUORATE_JOB_KEYSPACE, _GROUP,
-_STREAM, _PARTITION, _OFFSET, _ATTEMPT, _TOKEN and _KEY describe the job. QUORATE_JOB_KEY is unset without a
-key, and for a key with a zero byte or more than 64 KiB. TRACEPARENT and TRACESTATE have the record's
-headers of these names. As its last step, a program may finish its job together with its writes: see
-`ack` in `quorate txn --help`. Its commands inherit the endpoints, but need
+The record's value is the program's standard input. The variables QUORATE_JOB_KEYSPACE, _GROUP, \
+_STREAM, _PARTITION, _OFFSET, _ATTEMPT, _TOKEN and _KEY describe the job. QUORATE_JOB_KEY is unset without a \
+key, and for a key with a zero byte or more than 64 KiB. TRACEPARENT and TRACESTATE have the record's \
+headers of these names. As its last step, a program may finish its job together with its writes: see \
+`ack` in `quorate txn --help`. Its commands inherit the endpoints, but need \
 `--keyspace $QUORATE_JOB_KEYSPACE`, and the login from the environment or from their own flags.
 
   exit code 0     finishes the job
@@ -236,10 +236,10 @@ headers of these names. As its last step, a program may finish its job together 
   exit code 75    runs the job again after 5 s, and uses no attempt: for an outage or a quota
   any other end   fails the attempt, with the end of standard error as the job's error
 
-A job can run more than once. At the time limit, or if the job's lease is lost, the program's
-processes get SIGTERM, and SIGKILL 2 s later. After SIGINT, SIGTERM or SIGHUP, the command takes
-no more jobs, and waits for --grace-ms, or for a further signal after more than a second. It then
-ends the programs, and their jobs lose no attempt. If the command is killed, its programs are killed
+A job can run more than once. At the time limit, or if the job's lease is lost, the program's \
+processes get SIGTERM, and SIGKILL 2 s later. After SIGINT, SIGTERM or SIGHUP, the command takes \
+no more jobs, and waits for --grace-ms, or for a further signal after more than a second. It then \
+ends the programs, and their jobs lose no attempt. If the command is killed, its programs are killed \
 too. `quorate jobs` shows and mends the queue.")]
 pub struct Work {
     /// Names of up to 16 streams. A later stream gives jobs only if the earlier streams have too few

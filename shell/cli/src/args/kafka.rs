@@ -14,8 +14,8 @@ Examples:
   quorate kafka user list
   quorate kafka user remove billing
 
-Clients need a user if the table [kafka] of the configuration has sasl = true.
-These users work only at the Kafka API. The users of `quorate user` work at every API.
+Clients need a user if the table [kafka] of the configuration has sasl = true. \
+These users work only at the Kafka API. The users of `quorate user` work at every API. \
 Topics are streams: see `quorate stream`, and docs/reference/kafka.md.")]
 pub struct KafkaArgs {
     /// The subcommand.

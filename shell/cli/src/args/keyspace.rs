@@ -26,7 +26,8 @@ Examples:
   quorate keyspace create orders --shards 12 --placement balanced        implies --hash slots
   quorate keyspace create orders --idempotency-ttl-s 3600
   quorate keyspace create orders --on-partition degrade --reconcile hold
-  quorate keyspace create stock --values counter --on-partition degrade --reconcile merge --at-least 0
+  quorate keyspace create stock --values counter --on-partition degrade \\
+    --reconcile merge --at-least 0
 
 If the keyspace exists with an equal contract, the command succeeds, so it can be repeated after an unknown outcome.
 Exit code 4 if it exists with another contract. docs/concepts/contracts.md describes the fields.")]
@@ -43,9 +44,9 @@ Examples:
   quorate keyspace alter orders --read 'bounded(5s)' --if-version 2
   quorate keyspace alter orders --on-partition degrade --degrade-after-ms 5000
 
-replication, replicas, values, shards and hash are fixed; on_partition can change between reject and degrade.
-The command ends when the contacted node applies the change; the other nodes follow. Exit code 4 if another
-client changed the contract at the same time, or the contract does not have the version of --if-version.
+replication, replicas, values, shards and hash are fixed; on_partition can change between reject and degrade. \
+The command ends when the contacted node applies the change; the other nodes follow. Exit code 4 if another \
+client changed the contract at the same time, or the contract does not have the version of --if-version. \
 docs/concepts/contracts.md describes the effect of each change.")]
     Alter(Alter),
     /// Make a keyspace balanced, or change the number of its replicas.
@@ -58,7 +59,7 @@ Examples:
   quorate keyspace delete orders            asks for the name, on a terminal
   quorate keyspace delete orders --yes      asks nothing
 
-This permanently deletes the keys, idempotency keys and revisions, the grants on the keyspace, and the users and roles
+This permanently deletes the keys, idempotency keys and revisions, the grants on the keyspace, and the users and roles \
 that it owns. A new keyspace with the same name starts empty.
 Exit code 4 if the contract does not have the version of --if-version.")]
     Delete(DeleteKeyspace),
@@ -68,7 +69,7 @@ Examples:
   quorate keyspace protect orders
   quorate access status                     lists the protections
 
-Deleting the keyspace or one of its streams, trimming, FLUSHDB and `restore --replace` then fail with PROTECTED.
+Deleting the keyspace or one of its streams, trimming, FLUSHDB and `restore --replace` then fail with PROTECTED. \
 Clients can still change and delete single keys.")]
     Protect(NamedKeyspace),
     /// Lift a keyspace's protection.
@@ -170,9 +171,9 @@ The file has a table for each keyspace, with the fields that differ from their d
   idempotency_ttl_s = 3600
   quota_bytes = \"1GiB\"
 
-The command first shows the differences. It creates missing keyspaces and alters those with another contract. Applying
-the same file again changes nothing. If a fixed field differs, nothing is applied (exit code 4). Keyspaces that the file
-does not name are not changed, and no keyspace is deleted.")]
+The command first shows the differences. It creates missing keyspaces and alters those with another contract. \
+Applying the same file again changes nothing. If a fixed field differs, nothing is applied (exit code 4). Keyspaces \
+that the file does not name are not changed, and no keyspace is deleted.")]
 pub struct Apply {
     /// The file, TOML
     pub file: PathBuf,

@@ -23,10 +23,10 @@ Examples:
   quorate lab heal                 end all faults
   quorate lab check                let the checkers examine all responses
 
-The load sends the same requests to three keyspaces. In a partition, the minority side of `reject`
+The load sends the same requests to three keyspaces. In a partition, the minority side of `reject` \
 rejects them, that of `degrade` serves them provisionally, and all sides of `accept` serve them.
 
-Clients reach node i at 127.0.0.1:(BASE + i), as with `quorate dev`. The console and its lessons are
+Clients reach node i at 127.0.0.1:(BASE + i), as with `quorate dev`. The console and its lessons are \
 at BASE + 10. Each start begins with empty data. The lab needs no root, and Ctrl-C stops it.")]
 pub struct LabArgs {
     /// An action on the running lab.
@@ -62,7 +62,7 @@ Examples:
   quorate lab status
   quorate lab status --json | jq .faults
 
-Each character of a row is one second at one node. The newest second is on the right.
+Each character of a row is one second at one node. The newest second is on the right. \
 A gap is a second in which no request ended, for example during `quorate lab check`.")]
     Status,
     /// Partition the network, or cut one link.
@@ -80,7 +80,7 @@ The process gets SIGKILL, and its disk stays. Committed writes survive, since a 
 Examples:
   quorate lab pause leader
 
-The process gets SIGSTOP. Its connections stay open, so only timeouts reveal the fault. A paused
+The process gets SIGSTOP. Its connections stay open, so only timeouts reveal the fault. A paused \
 leader still believes that it leads when it continues.")]
     Pause(LabNode),
     /// Stop a node and start it again, or start a killed node.
@@ -128,7 +128,7 @@ Examples:
 
 Each lesson of the tutorial begins with this command, so the lessons work in any order.
 
-With --standby, all nodes start again on empty disks, and no load runs. The next reset without
+With --standby, all nodes start again on empty disks, and no load runs. The next reset without \
 --standby empties the disks again, and brings back the usual cluster.")]
     Reset {
         /// Delete all data, and start node 0 as the only voter and the others as standby nodes
@@ -207,7 +207,7 @@ Examples:
   quorate lab clock 1 --ms -30s    the clock of node 1 is 30 seconds behind
   quorate lab clock 1              print that clock
 
-Shifting needs libfaketime (apt-get install libfaketime) at the lab's start. Monotonic clocks, which
+Shifting needs libfaketime (apt-get install libfaketime) at the lab's start. Monotonic clocks, which \
 timeouts and leases use, do not change.")]
 pub struct LabClock {
     /// The node.
@@ -225,7 +225,7 @@ Examples:
   quorate lab heal
   quorate lab heal 2               end only fault 2
 
-Killed nodes start again. Lagging replicas catch up, provisional writes are reconciled, and
+Killed nodes start again. Lagging replicas catch up, provisional writes are reconciled, and \
 leaderless replicas merge. `quorate lab status` then shows the results.")]
 pub struct LabHeal {
     /// Number of the only fault to end
@@ -243,7 +243,7 @@ Examples:
   quorate lab wait --leader        after `quorate lab kill leader`
   quorate lab wait --degraded 0    after `quorate lab cut 0`
 
-The cluster has settled when every node serves every keyspace, has all writes from before the
+The cluster has settled when every node serves every keyspace, has all writes from before the \
 command, and holds no provisional write. A standby side must have stated a time after the command.")]
 pub struct LabWait {
     /// Wait only until a majority follows a leader
@@ -273,7 +273,7 @@ Examples:
   quorate lab heal && quorate lab check
   quorate lab check --report report.html
 
-The checkers compare each keyspace's history with its contract. While a fault is active, the
+The checkers compare each keyspace's history with its contract. While a fault is active, the \
 replicas cannot be compared, so the verdict is at best unknown.
 
 Exit codes: 0 valid, 1 invalid, 2 not checked, 3 unknown.")]

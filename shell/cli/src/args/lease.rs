@@ -111,16 +111,18 @@ Examples:
   quorate lock nightly --wait-ms 0 -- ./backup.sh       only if nobody holds it
   quorate lock job -- sh -c 'quorate put report done'   the write carries the fence
 
-The environment of the command has QUORATE_LOCK, QUORATE_FENCING_TOKEN and QUORATE_FENCE (NAME:TOKEN). `quorate put` and
-other writes use this fence, so writes after the loss of the lock are rejected with FENCED. If the lease is lost, the
-command is ended; the exit code is then 6 if the command reported success. Otherwise the exit code is the command's own,
-128 plus the signal's number if a signal ended it, or 5 if the lock was not acquired in time.
-Only fenced writes are safe, because a paused process does not notice the loss of its lock.
-The lock's value is the holder's HOST-PID, which `quorate election leader NAME` and the console show.
-A fence is valid only in the lock's keyspace: if you give --keyspace here, give it to the command's writes too.
-A command that cannot fence its changes, such as `restore`, `keyspace delete` or another `lock`, refuses to run.
-The lock is held until the command's background processes have ended too, except daemons with a session of their own.
-The loss of the lock, a SIGTERM and a SIGKILL reach the command and every process that it has started.")]
+The environment of the command has QUORATE_LOCK, QUORATE_FENCING_TOKEN and QUORATE_FENCE (NAME:TOKEN). `quorate put` \
+and other writes use this fence, so writes after the loss of the lock are rejected with FENCED. If the lease is \
+lost, the command is ended; the exit code is then 6 if the command reported success. Otherwise the exit code is the \
+command's own, 128 plus the signal's number if a signal ended it, or 5 if the lock was not acquired in time.
+
+Only fenced writes are safe, because a paused process does not notice the loss of its lock. The lock's value is the \
+holder's HOST-PID, which `quorate election leader NAME` and the console show. A fence is valid only in the lock's \
+keyspace: if you give --keyspace here, give it to the command's writes too. A command that cannot fence its changes, \
+such as `restore`, `keyspace delete` or another `lock`, refuses to run.
+
+The lock is held until the command's background processes have ended too, except daemons with a session of their \
+own. The loss of the lock, a SIGTERM and a SIGKILL reach the command and every process that it has started.")]
 pub struct Lock {
     /// The lock
     #[arg(allow_negative_numbers = true)]
@@ -160,7 +162,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   quorate election leader chief
-  quorate election leader chief --known-token 17 --known-mod-revision 17    the next leader, or value")]
+  quorate election leader chief --known-token 17 --known-mod-revision 17   the next leader or value")]
     Leader(Observe),
     /// Resign from leadership, or leave the queue.
     #[command(after_help = "Examples:\n  quorate election resign chief --lease 4000000000000123")]

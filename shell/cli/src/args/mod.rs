@@ -95,7 +95,7 @@ use transfer::{Export, Import, Migrate};
     name = "quorate",
     version,
     styles = style::STYLES,
-    max_term_width = 100,
+    max_term_width = help::COLUMNS_MAX,
     subcommand_required = true,
     arg_required_else_help = true,
     after_help = "\
@@ -108,7 +108,7 @@ Examples:
 
 Durations and sizes may have units: --timeout-ms 5s, --retention-s 7d, --quota-bytes 1GiB.
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict,
+Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict, \
 5 no quorum or no response, 6 lock lost, 7 accepted only provisionally, 8 cluster split."
 )]
 pub struct Cli {
@@ -177,7 +177,7 @@ Examples:
   quorate defragment
   quorate defragment --endpoints http://10.0.0.1:7400
 
-Every node does this automatically when two thirds of its state file are unused. Old versions of keys use
+Every node does this automatically when two thirds of its state file are unused. Old versions of keys use \
 space until their history is compacted: see `quorate compact`.")]
     #[command(display_order = Purpose::Cluster)]
     Defragment(StatusArgs),
@@ -284,11 +284,11 @@ Examples:
   quorate status --json | jq .leader
   quorate status --endpoints http://10.0.0.1:7400,http://10.0.0.2:7400
 
-The table describes the keyspace of --keyspace: a leader leads one of its shards, the lag is the largest in any shard,
-and the term and the indexes are those of its first shard. Failing shards and warnings follow the table.
+The table describes the keyspace of --keyspace: a leader leads one of its shards, the lag is the largest in any shard, \
+and the term and the indexes are those of its first shard. Failing shards and warnings follow the table. \
 For all keyspaces, read .health.state of --json.
 
-Exit codes: 0 each shard of that keyspace is served, 1 no node that answers has the keyspace,
+Exit codes: 0 each shard of that keyspace is served, 1 no node that answers has the keyspace, \
 5 a shard is not served, or every node denies the request, 8 the cluster is split into two sides.")]
     #[command(display_order = Purpose::Start)]
     Status(StatusArgs),
@@ -328,7 +328,8 @@ Grants only add up: there are no deny rules. `quorate role grant --help` lists t
         subcommand,
         after_help = "\
 Examples:
-  quorate issuer add corp --url https://login.example.com --audience quorate-prod --client-id quorate-prod
+  quorate issuer add corp --url https://login.example.com \\
+    --audience quorate-prod --client-id quorate-prod
   quorate role bind operators --issuer corp --claim groups=sre
   quorate issuer check --token-file pod.token
 

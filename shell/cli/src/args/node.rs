@@ -16,8 +16,8 @@ A new machine needs one token and one command:
   quorate node add 3 --peer 10.0.0.4:7500 --ca-key ca.key > 3.token
   quorate server --data-dir /var/lib/quorate --join-token 3.token        on the new machine
 
-A node is invited, copies the data as a learner, becomes a voter, hands over its data when it leaves, and is removed.
-The cluster takes these steps in the background, and no other node restarts. Every change is safe to repeat, and a
+A node is invited, copies the data as a learner, becomes a voter, hands over its data when it leaves, and is removed. \
+The cluster takes these steps in the background, and no other node restarts. Every change is safe to repeat, and a \
 change that would cost a quorum is refused with the reason. `quorate plan --add N --remove N` predicts the result.")]
 pub struct NodeArgs {
     /// The subcommand.
@@ -57,7 +57,7 @@ Examples:
   quorate node rebuild 2
   quorate node rebuild 2 --keyspace orders
 
-For a replica that differs from the others: `quorate status` names it. The replica's log and votes stay. Until the
+For a replica that differs from the others: `quorate status` names it. The replica's log and votes stay. Until the \
 snapshot is installed, the replica acknowledges no writes. More: docs/operating/troubleshooting.md")]
 pub struct Rebuild {
     /// The node's number
@@ -122,9 +122,9 @@ Examples:
   quorate node list --wait        first wait for all changes that are under way
   quorate node list --json
 
-STATE says whether a node runs and is accepted. MEMBERSHIP says whether it is invited, a learner, a voter, a data node,
-a standby node, leaving or lost. During a switch, a demoted voter is becoming a standby node. The list is the view of
-one node and needs no majority, so other nodes may see different states.")]
+STATE says whether a node runs and is accepted. MEMBERSHIP says whether it is invited, a learner, a voter, a data \
+node, a standby node, leaving or lost. During a switch, a demoted voter is becoming a standby node. The list is the \
+view of one node and needs no majority, so other nodes may see different states.")]
 pub struct ListNodes {
     /// Wait until no change is under way, and show the progress; an unused invitation is no such change
     #[arg(long)]
@@ -146,15 +146,15 @@ Examples:
   quorate node add 3 --peer 10.0.0.4:7500 --wait > /dev/null             wait until node 3 votes
   quorate node add 5 --peer 10.9.0.1:7500 --standby > 5.token            a copy in another region
 
-Standard output has only the token, which admits one empty disk within an hour. With --ca-key, the token also holds the
-node's certificate and key: keep it secret. Without it, the node needs a certificate in its configuration's [tls].
-With --wait, the token is printed first, and the command then waits for the node that you start with it.
+Standard output has only the token, which admits one empty disk within an hour. With --ca-key, the token also holds \
+the node's certificate and key: keep it secret. Without it, the node needs a certificate in its configuration's \
+[tls]. With --wait, the token is printed first, and the command then waits for the node that you start with it.
 
-The node copies the data as a learner, and becomes a voter when it has caught up. A second node waits for a third node,
-because two voters survive no failure. A single node needs `quorate node prepare` before others can join.
+The node copies the data as a learner, and becomes a voter when it has caught up. A second node waits for a third \
+node, because two voters survive no failure. A single node needs `quorate node prepare` before others can join.
 
-A standby node copies the Raft keyspaces, and never votes by itself. `quorate standby switch` makes it a voter, as does
-`quorate recover run` after the loss of all voters. With --standby --data, the node becomes a data node then.")]
+A standby node copies the Raft keyspaces, and never votes by itself. `quorate standby switch` makes it a voter, as \
+does `quorate recover run` after the loss of all voters. With --standby --data, the node becomes a data node then.")]
 pub struct AddNode {
     /// Number of the new node, which no removed node has had
     #[arg(value_name = "NODE")]
@@ -191,8 +191,8 @@ pub struct AddNode {
 Example:
   quorate node promote 3 --wait
 
-Promotion is automatic, except for a node that was added with --learner, and for the second node of a cluster. A learner
-that has not caught up is refused with exit code 5. With --wait, the command waits for it to catch up first.")]
+Promotion is automatic, except for a node that was added with --learner, and for the second node of a cluster. A \
+learner that has not caught up is refused with exit code 5. With --wait, the command waits for it to catch up first.")]
 pub struct PromoteNode {
     /// The learner's number
     #[arg(value_name = "NODE")]
@@ -214,9 +214,9 @@ Examples:
   quorate node remove 2 --lost --wait        the machine will never return
   quorate node remove 2 --cancel             the node stays after all
 
-Keep the node running: it gives up its votes, hands over the data that only it has, and then exits by itself. Its data
-directory is refused from then on, and you can delete it. A removal is refused if the remaining nodes that run would be
-no majority, or fewer than a keyspace's fixed number of replicas.")]
+Keep the node running: it gives up its votes, hands over the data that only it has, and then exits by itself. Its \
+data directory is refused from then on, and you can delete it. A removal is refused if the remaining nodes that run \
+would be no majority, or fewer than a keyspace's fixed number of replicas.")]
 pub struct RemoveNode {
     /// The node's number
     #[arg(value_name = "NODE")]
@@ -245,8 +245,8 @@ Examples:
   quorate node resize 5 --peer 'quorate-{node}.quorate:7500'        then start the nodes 3 and 4
   quorate node resize 3                                             then stop them
 
-For nodes that share a configuration with [discovery], and so need no token. The command waits until each surplus node
-has left, but does not wait for invited nodes. It cancels the removal of a node below COUNT, and never declares a disk
+For nodes that share a configuration with [discovery], and so need no token. The command waits until each surplus node \
+has left, but does not wait for invited nodes. It cancels the removal of a node below COUNT, and never declares a disk \
 lost. It removes no standby node. Repeat it after an interruption.")]
 pub struct ResizeNodes {
     /// The new number of nodes, at least 3
@@ -274,12 +274,12 @@ Examples:
   quorate node replace 2 --with 3 --lost --wait        the old machine will never return
   quorate node replace 2 --new-disk --wait
 
-With --with, the old node votes until the new node has caught up, so the cluster keeps its fault tolerance. With --peer,
-the new node is invited first, and standard output has only its token, as for `quorate node add`.
+With --with, the old node votes until the new node has caught up, so the cluster keeps its fault tolerance. With \
+--peer, the new node is invited first, and standard output has only its token, as for `quorate node add`.
 
-A node whose data directory was emptied or lost has forgotten its votes, so the others refuse it. Start it with an empty
-data directory, then run this command with --new-disk. A majority of the nodes must run.
-If a condition is not met, the command names it."
+A node whose data directory was emptied or lost has forgotten its votes, so the others refuse it. Start it with an \
+empty data directory, then run this command with --new-disk. A majority of the nodes must run. If a condition is not \
+met, the command names it."
 )]
 pub struct ReplaceNode {
     /// The node's number
@@ -320,9 +320,9 @@ Examples:
   quorate node update 2 --peer 10.0.1.3:7500
   quorate node update 2 --http node2.example.org:7400 --zone eu-west-1b
 
-The command records where the others reach the node. It does not change where the node listens: restart the node with
-its new configuration. An address that you do not give keeps its value. A running node records the client addresses and
-the zone from its own configuration, which replace the values given here."
+The command records where the others reach the node. It does not change where the node listens: restart the node \
+with its new configuration. An address that you do not give keeps its value. A running node records the client \
+addresses and the zone from its own configuration, which replace the values given here."
 )]
 pub struct UpdateNode {
     /// The node's number
@@ -346,14 +346,14 @@ pub struct UpdateNode {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
-  quorate node prepare --peer 10.0.0.1:7500 --tls-dir /etc/quorate/tls                  asks the running node
-  quorate node prepare --peer 10.0.0.1:7500 --config /etc/quorate/server.toml           reads the node's file
+  quorate node prepare --peer 10.0.0.1:7500 --tls-dir /etc/quorate/tls         asks the running node
+  quorate node prepare --peer 10.0.0.1:7500 --config /etc/quorate/server.toml  reads the node's file
 
-A single node has no certificate and no peer port. Run this command on its machine. It creates a certificate authority
-and the node's certificate, unless they exist, and prints lines of configuration on standard output. Put the lines at
+A single node has no certificate and no peer port. Run this command on its machine. It creates a certificate authority \
+and the node's certificate, unless they exist, and prints lines of configuration on standard output. Put the lines at \
 the top of the node's file, restart the node, and invite two more nodes with `quorate node add`.
 
-The lines include `join`: the node then never founds a second cluster if it finds its data directory empty.
+The lines include `join`: the node then never founds a second cluster if it finds its data directory empty. \
 With --wait, the command ends when the node has restarted with the lines.")]
 pub struct PrepareNode {
     /// Address at which other nodes will reach this node
@@ -377,14 +377,15 @@ pub struct PrepareNode {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
-  quorate node certificate 3 --tls-dir tls                           for a node that joins without a key in its token
+  quorate node certificate 3 --tls-dir tls                           if the join token has no key
   quorate node certificate 0 1 2 --tls-dir new-tls --new-authority   to replace the authority
-  quorate node certificate 0 1 2 --tls-dir tls --new-authority --cluster-id $(openssl rand -hex 16)     a new cluster
+  quorate node certificate 0 1 2 --tls-dir tls --new-authority \\
+    --cluster-id $(openssl rand -hex 16)                             for a new cluster
 
-The directory has the authority in ca.pem and ca.key. Each node gets node-N.pem and node-N.key, which are valid for a
+The directory has the authority in ca.pem and ca.key. Each node gets node-N.pem and node-N.key, which are valid for a \
 year. Existing files stay while they are valid for 30 more days. Nodes find changed files without a restart.
 
-To replace the authority, take each step on all nodes before the next step: append the new ca.pem to the file of
+To replace the authority, take each step on all nodes before the next step: append the new ca.pem to the file of \
 `tls.authority`, install the new certificate and key, and remove the old authority from the file.")]
 pub struct Certificates {
     /// Numbers of the nodes

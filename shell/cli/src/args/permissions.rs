@@ -30,9 +30,9 @@ Actions:
   describe, create, delete, alter, describe-configs, alter-configs, all
                 single operations of Kafka's ACLs, on named streams, groups or transactions
 
-The keyspace must exist. Without names, a grant covers all of it. A consumer needs read on its stream and on its group.
-Every client has the role `anonymous`, and each user has the role `user:NAME`.
-docs/reference/permissions.md lists the permissions of every call.")]
+The keyspace must exist. Without names, a grant covers all of it. A consumer needs read on its stream and on its \
+group. Every client has the role `anonymous`, and each user has the role `user:NAME`. docs/reference/permissions.md \
+lists the permissions of every call.")]
     Grant {
         /// The role and its grants.
         #[command(flatten)]
@@ -55,7 +55,7 @@ Examples:
   quorate role bind shop --issuer k8s --claim sub=system:serviceaccount:shop:checkout
   quorate role bind shop --issuer k8s --claim /kubernetes.io/namespace=shop
 
-A claim matches if it has the value, or is a list with it. A name with a leading slash is a path to a nested claim.
+A claim matches if it has the value, or is a list with it. A name with a leading slash is a path to a nested claim. \
 `quorate issuer list` shows the bindings.")]
     Bind(BindRole),
     /// Remove a binding. Open connections lose its role.
@@ -119,9 +119,9 @@ Examples:
   quorate access enable --token-file admin.token
   quorate access enable --token-file admin.token --reject-unknown
 
-Log in as a user with the role root. The command imports etcd's and Kafka's users, the tokens file and the Redis
-password. If clients without a user made requests in the last 24 hours, the command lists them, changes nothing, and
-exits with 4. Commands that only manage users, tokens and access do not count. Afterwards, every command needs a
+Log in as a user with the role root. The command imports etcd's and Kafka's users, the tokens file and the Redis \
+password. If clients without a user made requests in the last 24 hours, the command lists them, changes nothing, and \
+exits with 4. Commands that only manage users, tokens and access do not count. Afterwards, every command needs a \
 login: export QUORATE_TOKEN_FILE=FILE.")]
     Enable(EnableAccess),
     /// Show whether access control is enforced, with its warnings and the protected keyspaces and streams.
@@ -140,8 +140,8 @@ Actions and names are those of `quorate role grant`. Exit code 0 if everything i
 Examples:
   quorate access set --stale-s 5m
 
-A node that is cut off from the majority does not learn of revocations. It serves weak reads and degraded writes by
-its last copy of the users for stale_s, and then rejects them. The default is 10 s, and 24 hours in keyspaces with
+A node that is cut off from the majority does not learn of revocations. It serves weak reads and degraded writes by \
+its last copy of the users for stale_s, and then rejects them. The default is 10 s, and 24 hours in keyspaces with \
 on_partition = degrade or accept.")]
     Set {
         /// Time for which a node that is cut off uses its copy of the users and roles
@@ -158,7 +158,7 @@ Examples:
   quorate access recover --data-dir quorate-data/node-0 > root.token       for `quorate dev`
   quorate user set admin --password-file new.pw --token-file root.token
 
-Run the command on a node's machine, as the user that runs the node. The node must be running, and must reach a
+Run the command on a node's machine, as the user that runs the node. The node must be running, and must reach a \
 majority. The audit log records the token's creation.")]
     Recover {
         /// Data directory of a running node
@@ -207,7 +207,7 @@ Examples:
   quorate audit --follow --from latest
   quorate audit --json | jq 'select(.outcome == \"denied\")'
 
-With --json, each line is one record. Reading needs the action audit, which root has.
+With --json, each line is one record. Reading needs the action audit, which root has. \
 docs/operating/security.md describes the records.")]
 pub struct Audit {
     /// Continue with new records

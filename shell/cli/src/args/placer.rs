@@ -24,11 +24,11 @@ pub enum PlacerCommand {
     after_help = "\
 Examples:
   quorate placer lead-in orders eu-west-1a eu-west-1b
-  quorate placer lead-in meta eu-west-1a        the group with the keyspaces, the nodes and the users
+  quorate placer lead-in meta eu-west-1a        the group with the keyspaces, nodes and users
   quorate placer lead-in orders                 end the preference
 
-The command works for every Raft keyspace, and moves no replica. A shard without a running voter in these zones is led
-elsewhere. Name a zone of each region, so that the preference outlasts a switch to the standby nodes.
+The command works for every Raft keyspace, and moves no replica. A shard without a running voter in these zones is led \
+elsewhere. Name a zone of each region, so that the preference outlasts a switch to the standby nodes. \
 `quorate placer show` lists the nodes' zones and all preferences."
 )]
 pub struct LeadIn {

@@ -17,24 +17,25 @@ Examples:
   quorate plan --cut 0/1,2                        node 0 on one side, nodes 1 and 2 on the other
   quorate plan --nodes 5 --lose 3,4 --slow 1=200ms      no cluster needed
   quorate plan --nodes 3 --contracts contracts.toml --destroy 0,1
-  quorate plan --nodes 3 --cut 0/1                the link between 0 and 1 alone: node 2 reaches both
-  quorate plan --remove 2 --lose 1                would this removal cost the quorum while node 1 is down?
+  quorate plan --nodes 3 --cut 0/1                only the link between 0 and 1: node 2 reaches both
+  quorate plan --remove 2 --lose 1                does a quorum remain while node 1 is down?
   quorate plan --add 3,4 --lose 0,1               the cluster after it has grown to five nodes
   quorate plan --check                            may a rolling restart begin?
 
-For every keyspace, the plan shows how each node responds to each operation, which acknowledged writes may be lost, and
-how many more nodes may fail, with and without a slow node. Flags for faults can be repeated; all faults begin at the
-same time. Nothing is changed.
+For every keyspace, the plan shows how each node responds to each operation, which acknowledged writes may be lost, \
+and how many more nodes may fail, with and without a slow node. Flags for faults can be repeated; all faults begin \
+at the same time. Nothing is changed.
 
-With --add and --remove, the plan first says whether the cluster would accept the change during these faults, and then
-shows the cluster after the change. Give both for a replacement. The exit code is 0 also if the change would be refused.
+With --add and --remove, the plan first says whether the cluster would accept the change during these faults, and \
+then shows the cluster after the change. Give both for a replacement. The exit code is 0 also if the change would be \
+refused.
 
-Standby nodes count for no quorum. If the faults take the voters' majority, the plan says which writes a promotion of
+Standby nodes count for no quorum. If the faults take the voters' majority, the plan says which writes a promotion of \
 the standby nodes would keep, and names its command.
 
-Lost nodes keep their disks, destroyed nodes do not. A slow node responds to the others with the given additional delay.
-Operations marked * are those that the contract selects by default. With on_partition = degrade, a further column
-shows the responses after degrade_after_ms.")]
+Lost nodes keep their disks, destroyed nodes do not. A slow node responds to the others with the given additional \
+delay. Operations marked * are those that the contract selects by default. With on_partition = degrade, a further \
+column shows the responses after degrade_after_ms.")]
 pub struct Plan {
     /// Lose these nodes: they are down, but their disks are intact
     #[arg(long, value_name = "NODE,NODE")]

@@ -12,8 +12,8 @@ Examples:
   quorate probe --endpoints http://10.0.0.1:7400 --attempt-ms 200
   quorate probe --calls 5 --bulkhead 2
 
-Each call lists one key with an eventual read, which needs no majority. The endpoints are tried in
-order, under the Rust client's default backoff, retry budget and circuit breakers. --timeout-ms is
+Each call lists one key with an eventual read, which needs no majority. The endpoints are tried in \
+order, under the Rust client's default backoff, retry budget and circuit breakers. --timeout-ms is \
 the deadline of a call. Exit code 5 if a call fails. docs/concepts/resilience.md has the policies.")]
 pub struct Probe {
     /// Number of calls, which all begin at once

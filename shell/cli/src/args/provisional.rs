@@ -13,9 +13,9 @@ Examples:
   quorate provisional show p-2-0-9f3a2c10b7e4-17 --wait --keyspace orders
   quorate provisional apply p-2-0-9f3a2c10b7e4-17 --keyspace orders
 
-In a keyspace with on_partition = degrade, a node without a majority accepts writes provisionally.
-Once a majority is back, each write gets one outcome. If the majority changed the same key, the
-contract's `reconcile` decides, and `quorate differences` shows both values.
+In a keyspace with on_partition = degrade, a node without a majority accepts writes provisionally. \
+Once a majority is back, each write gets one outcome. If the majority changed the same key, the \
+contract's `reconcile` decides, and `quorate differences` shows both values. \
 See docs/concepts/degrade.md."))]
 pub struct ProvisionalArgs {
     /// The subcommand.
@@ -78,9 +78,9 @@ Examples:
   quorate differences undo p-2-0-9f3a2c10b7e4-17 --keyspace orders
   quorate differences acknowledge --all --keyspace orders
 
-A difference is a provisional write that was refused, held, merged, or applied over a value that its
-writer had not seen. Each is listed with the provisional value and the value that it found, until it
-is undone or acknowledged. Long values are shortened; --json prints them whole.
+A difference is a provisional write that was refused, held, merged, or applied over a value that its \
+writer had not seen. Each is listed with the provisional value and the value that it found, until it \
+is undone or acknowledged. Long values are shortened; --json prints them whole. \
 See docs/concepts/degrade.md."))]
 pub struct DifferencesArgs {
     /// The subcommand. Without one, the differences are listed.
@@ -96,7 +96,7 @@ pub struct DifferencesArgs {
 pub enum DifferencesCommand {
     /// Reverse an outcome: restore the value that a write replaced, or carry out a refused write.
     #[command(after_help = "\
-The reversal is a new write, and removes the difference from the list. If the key has changed since
+The reversal is a new write, and removes the difference from the list. If the key has changed since \
 reconciliation, nothing is written: the error shows all three values, and the exit code is 4.")]
     Undo {
         /// The ID, from `quorate differences`
@@ -122,7 +122,7 @@ Examples:
   quorate value spend --keyspace stock lamps --node 2 --amount 3        also while node 2 is cut off
   quorate value release --keyspace stock lamps --node 2                 the counter is now 97
 
-Only `reserve` needs a majority. Spends and releases are final. Each command goes to the named node
+Only `reserve` needs a majority. Spends and releases are final. Each command goes to the named node \
 alone. Exit code 4 if the counter or the reservation has too little.";
 
 /// One node's reservation of a counter.

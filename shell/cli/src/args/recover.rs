@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 /// `quorate recover`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Use this command only if a majority of the disks is lost for good. While a majority runs, use
+Use this command only if a majority of the disks is lost for good. While a majority runs, use \
 `quorate node remove N --lost`, which needs no stop.
 
 With running survivors 0 and 3 of five nodes, on either of them:
@@ -35,20 +35,20 @@ pub enum RecoverCommand {
     /// Recover with running survivors: close them, show the plan, apply it, and open them again.
     #[command(after_help = "\
 Examples:
-  quorate recover run --data-dir /var/lib/quorate --lost 1,2                       only shows the risks
+  quorate recover run --data-dir /var/lib/quorate --lost 1,2     only shows the risks
   quorate recover run --data-dir /var/lib/quorate --lost 1,2 --accept-data-loss
   quorate recover run --data-dir /var/lib/quorate --cancel
 
-Run it on one survivor, as the node's user or as root. All survivors must run. They stay closed, also after
-a restart, until the plan is accepted or cancelled. Copy their data directories meanwhile, if you may want
+Run it on one survivor, as the node's user or as root. All survivors must run. They stay closed, also after \
+a restart, until the plan is accepted or cancelled. Copy their data directories meanwhile, if you may want \
 to undo the recovery. After an interruption, repeat the command on the same node.
 
-If standby nodes survive and no voter does, the recovery is a promotion: the standby side becomes the primary
-side. The plan states the time before which every write is kept, and the keyspaces that keep whole
-transactions. First stop the old side, or cut it off from its clients. If it hangs and you cannot reach it,
+If standby nodes survive and no voter does, the recovery is a promotion: the standby side becomes the primary \
+side. The plan states the time before which every write is kept, and the keyspaces that keep whole \
+transactions. First stop the old side, or cut it off from its clients. If it hangs and you cannot reach it, \
 add --even-if-connected.
 
-Each survivor keeps the applied plan in its data directory as RECOVERY-PLAN-N.json. With that file,
+Each survivor keeps the applied plan in its data directory as RECOVERY-PLAN-N.json. With that file, \
 `quorate lost-writes --data-dir OLD --plan FILE` lists the lost writes from the disk of a lost node.")]
     Run(RecoverRun),
     /// Describe a stopped survivor's disk as JSON. No data is changed.
@@ -56,7 +56,7 @@ Each survivor keeps the applied plan in its data directory as RECOVERY-PLAN-N.js
 Examples:
   quorate recover inspect --data-dir /var/lib/quorate > 0.json
 
-The result has the names of keyspaces and the addresses of nodes, but no keys, values or credentials. It is
+The result has the names of keyspaces and the addresses of nodes, but no keys, values or credentials. It is \
 valid until the node starts again.")]
     Inspect {
         /// The node's data directory
@@ -69,7 +69,7 @@ Examples:
   quorate recover plan 0.json --lost 1,2 > plan.json
   quorate recover plan 0.json 3.json --lost 1,2,4 --json | jq '.keyspaces[] | {name, risks}'
 
-The plan goes to standard output, and its risks to standard error. Each member must be inspected or named as
+The plan goes to standard output, and its risks to standard error. Each member must be inspected or named as \
 lost. Inspect every disk that can be read, because any of them may have the newest writes.")]
     Plan {
         /// The result of `quorate recover inspect` for each survivor
@@ -85,10 +85,10 @@ lost. Inspect every disk that can be read, because any of them may have the newe
     /// Apply a plan to a stopped survivor. Only a copy of its data directory undoes this.
     #[command(after_help = "\
 Examples:
-  quorate recover apply plan.json --data-dir /var/lib/quorate                      only shows the risks
+  quorate recover apply plan.json --data-dir /var/lib/quorate     only shows the risks
   quorate recover apply plan.json --data-dir /var/lib/quorate --accept-data-loss
 
-Apply the same plan to every survivor before you start any of them. After a crash or an error, run the same
+Apply the same plan to every survivor before you start any of them. After a crash or an error, run the same \
 command again.")]
     Apply {
         /// The result of `quorate recover plan`

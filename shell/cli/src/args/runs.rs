@@ -20,8 +20,8 @@ Examples:
   quorate runs list order --state failed
   quorate runs show order 17                          the timeline of its steps
 
-A durable function records its steps, so a run continues after any crash, and repeats no recorded
-step. Its code runs in a worker of your program, with the client for Python, TypeScript, Go or Rust.
+A durable function records its steps, so a run continues after any crash, and repeats no recorded \
+step. Its code runs in a worker of your program, with the client for Python, TypeScript, Go or Rust. \
 Inputs, signals and results are JSON. docs/reference/functions.md has the rules.")]
 pub struct RunsArgs {
     /// The subcommand.
@@ -38,7 +38,7 @@ Examples:
   quorate runs start order 17 --input '\"tea\"' --key ann
   quorate runs start report --input - < report.json      with a random ID
 
-The command is safe to repeat with the same ID: it then shows the existing run, whose input stays.
+The command is safe to repeat with the same ID: it then shows the existing run, whose input stays. \
 The run is queued until a worker of the function takes it.")]
     Start(StartRun),
     /// List the functions, or the runs of one function.
@@ -53,7 +53,7 @@ Examples:
   WAITING    waiting for a time, a signal, its children, or the next attempt of a step
   OVERDUE    waiting, although the time passed more than a minute ago
 
-Runs are listed by state, with the latest first. Errors and progress are shortened, except with
+Runs are listed by state, with the latest first. Errors and progress are shortened, except with \
 --json.")]
     List(ListRuns),
     /// Show a run with the timeline of its steps.
@@ -62,7 +62,7 @@ Examples:
   quorate runs show order 17
   quorate runs show order 17 --json | jq '.steps[] | select(.attempts > 1)'
 
-BEGAN counts from the start of the run, and TOOK includes all attempts with their backoffs. Values
+BEGAN counts from the start of the run, and TOOK includes all attempts with their backoffs. Values \
 are shortened, except with --json, which has them as strings with JSON text.")]
     Show(NamedRun),
     /// Wait for the end of a run, and print its result.
@@ -71,7 +71,7 @@ Examples:
   quorate runs result order 17
   quorate runs result order 17 --wait-ms 10s
 
-Exit code 1 if the run has failed or was cancelled, 3 if it does not exist, and 5 if it has not
+Exit code 1 if the run has failed or was cancelled, 3 if it does not exist, and 5 if it has not \
 ended within --wait-ms.")]
     Result(AwaitRun),
     /// Send a named signal to a run.
@@ -87,7 +87,7 @@ A signal may arrive before the run waits for it. Only the first signal of a name
 Examples:
   quorate runs cancel order 17
 
-A run that no worker has begun ends at once. Any other run ends once a worker has undone its steps,
+A run that no worker has begun ends at once. Any other run ends once a worker has undone its steps, \
 and a running step is notified within a second. Exit code 4 if the run has completed or failed.")]
     Cancel(NamedRun),
     /// Continue a failed run at the step that has failed it.
@@ -95,7 +95,7 @@ and a running step is notified within a second. Exit code 4 if the run has compl
 Examples:
   quorate runs resume order 17
 
-Mend the cause first, which `quorate runs show` names. The step gets new attempts, and the earlier
+Mend the cause first, which `quorate runs show` names. The step gets new attempts, and the earlier \
 steps do not run again. Exit code 4 if the run has undone steps, has completed, or was cancelled.")]
     Resume(NamedRun),
     /// Delete an ended run and its children, so that its ID can start a new run.
@@ -104,7 +104,7 @@ Examples:
   quorate runs delete order 17
   quorate runs delete order 17 --force     if no worker or no quota is left for its end
 
-Exit code 4 if the run or a child is unfinished: cancel it first. Ended runs are also deleted after
+Exit code 4 if the run or a child is unfinished: cancel it first. Ended runs are also deleted after \
 the retention of the stream _runs.FUNCTION, which is 7 days by default.")]
     Delete(DeleteRun),
 }

@@ -16,7 +16,7 @@ Examples:
   quorate schedule run reports daily      append its record now
   quorate schedule pause reports daily
 
-A schedule appends one record to its stream at each due time, also through failovers. A worker such
+A schedule appends one record to its stream at each due time, also through failovers. A worker such \
 as `quorate stream work` processes the records. docs/reference/schedules.md has the rules.")]
 pub struct ScheduleArgs {
     /// The subcommand.
@@ -34,11 +34,11 @@ Examples:
   quorate schedule put reports daily sales --cron '30 6 * * mon-fri' --zone Europe/Berlin
   quorate schedule put bills monthly - --cron '0 18 L * *' < job.json    on each month's last day
 
-The fields of --cron are minute, hour, day of the month, month, and day of the week. @hourly,
-@daily, @weekly, @monthly and @yearly work too. A fixed time that the zone skips is due at the end
+The fields of --cron are minute, hour, day of the month, month, and day of the week. @hourly, \
+@daily, @weekly, @monthly and @yearly work too. A fixed time that the zone skips is due at the end \
 of the skipped hour, and a fixed time that the zone repeats is due once.
 
-Each record has its due time as its timestamp, and the schedule's name in the header
+Each record has its due time as its timestamp, and the schedule's name in the header \
 quorate-schedule. Times that an outage has missed become one record. A paused schedule stays paused.")]
     Put(PutSchedule),
     /// List the schedules of a stream, or of all streams that you may read.

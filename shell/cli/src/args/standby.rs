@@ -11,7 +11,7 @@ Standby nodes copy the Raft keyspaces to a second region. They have no vote, so 
   quorate node add 3 --standby --peer west0:7500        on the primary side, for each standby node
   quorate status                                        shows the lag
   quorate standby switch --wait                         a planned move, which loses nothing
-  quorate recover run --data-dir DIR --lost 0,1,2       on a standby node, if the primary side is lost
+  quorate recover run --data-dir DIR --lost 0,1,2       on a standby node, if the primary is lost
 
 `quorate dev add --standby --count 3` rehearses these steps on one machine.")]
 pub struct StandbyArgs {
@@ -35,10 +35,10 @@ Examples:
   quorate standby switch --wait
   quorate standby switch --to 3 --wait    for scripts: a repetition changes nothing
 
-The standby nodes become voters or data nodes, and all other nodes become standby nodes. The cluster serves meanwhile,
+The standby nodes become voters or data nodes, and all other nodes become standby nodes. The cluster serves meanwhile, \
 but writes can wait for both regions. Paxos and leaderless keyspaces are copied during the switch.
 
-All nodes must run, no node may be joining or leaving, and the standby side may lag by at most 10 s. Without --to, the
+All nodes must run, no node may be joining or leaving, and the standby side may lag by at most 10 s. Without --to, the \
 command follows a switch that is under way, and a repetition after its end switches back.")]
 pub struct SwitchSides {
     /// Any node of the side that becomes the primary side [default: a standby node]

@@ -19,8 +19,8 @@ Examples:
   quorate stream lag billing
   quorate stream work emails --group senders -- ./send.sh    a program for each record
 
-A stream consists of partitions. Each partition is an ordered log, and numbers its records by offset.
-A consumer group stores how far it has processed each partition. Streams need a Raft keyspace,
+A stream consists of partitions. Each partition is an ordered log, and numbers its records by offset. \
+A consumer group stores how far it has processed each partition. Streams need a Raft keyspace, \
 such as `default`. docs/concepts/streams.md describes them.")]
 pub struct StreamArgs {
     /// The subcommand.
@@ -46,7 +46,7 @@ The command succeeds if the stream exists with an equal contract. Exit code 4 if
 Examples:
   quorate stream ensure emails --partitions 4 --retention-s 30d
 
-A deployment may run the command each time. Fields that are not named keep their values, such as the
+A deployment may run the command each time. Fields that are not named keep their values, such as the \
 groups that workers have declared.")]
     Ensure(Create),
     /// Change a stream's contract while it serves.
@@ -55,7 +55,7 @@ Examples:
   quorate stream alter orders --retention-s 86400
   quorate stream alter orders --unset retention-bytes --if-version 2
 
-Fields that are not named keep their values. After partitions are added, a key may select another
+Fields that are not named keep their values. After partitions are added, a key may select another \
 partition, so its new records have no order relative to its old records.")]
     Alter(Alter),
     /// Show a stream's contract, its numbers of delayed records and schedules, and its partitions' offsets and sizes.
@@ -95,7 +95,7 @@ Examples:
   quorate stream lag billing
   quorate stream lag billing --json | jq .lag
 
-LAG counts the offsets that the group has yet to commit, and BEHIND is the age of the oldest of them.
+LAG counts the offsets that the group has yet to commit, and BEHIND is the age of the oldest of them. \
 ATTEMPTS counts the deliveries of the next record: it grows if consumers keep failing at that record.")]
     Lag(NamedGroup),
     /// Set a group's offsets, to skip records or to process them again.

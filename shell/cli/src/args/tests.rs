@@ -32,6 +32,25 @@ fn every_flag_and_command_is_documented() {
     check(&command);
 }
 
+/// clap wraps each line of `after_help` by itself. A paragraph is therefore one line, which `\` continues in the source.
+/// Indented lines are examples and tables, which must fit.
+#[test]
+fn help_breaks_no_example_and_wraps_no_paragraph_twice() {
+    fn check(command: &clap::Command) {
+        let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
+        for (line, next) in text.lines().zip(text.lines().skip(1).chain([""])) {
+            if !is_prose(line) {
+                assert!(line.chars().count() <= help::COLUMNS_MAX, "shorten or split this line: {line}");
+            } else if is_prose(next) {
+                assert!(line.ends_with('.'), "end this line with ` \\` in the source: {line}");
+            }
+        }
+        command.get_subcommands().for_each(check);
+    }
+    check(&Cli::command());
+}
+
 #[test]
 fn every_duration_and_size_takes_a_unit() {
     fn check(command: &clap::Command) {

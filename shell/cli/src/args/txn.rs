@@ -14,9 +14,9 @@ Examples:
   echo '{\"then\": [{\"put\": {\"key\": \"a\", \"value\": \"1\"}},
                   {\"put\": {\"key\": \"b\", \"value\": \"1\"}}]}' | quorate txn -
 
-The document has three optional lists: `compares`; `then`, applied if all compares hold; and `else`,
-applied otherwise. `succeeded` in the output states which list was applied; the exit code is 0 in both
-cases. A transaction of unknown outcome is retried only with an idempotency key.
+The document has three optional lists: `compares`; `then`, applied if all compares hold; and `else`, \
+applied otherwise. `succeeded` in the output states which list was applied; the exit code is 0 in both \
+cases. A transaction of unknown outcome is retried only with an idempotency key. \
 docs/reference/http-api.md describes the document and the output.
 
 The target `value` compares bytes, so 9 is greater than 100. Guard an amount with the target `number`:
@@ -32,14 +32,14 @@ This document processes record 17 of a stream exactly once. A second run finds t
                                \"next\": 18, \"stream_id\": 3}}]}
 `quorate stream read orders --group billing --no-commit --json` prints the stream_id with each record.
 
-The operation `ack` finishes a shared group's job with the writes, which therefore take effect once.
+The operation `ack` finishes a shared group's job with the writes, which therefore take effect once. \
 The transaction fails with FENCED if the job is finished, or the token is not its newest:
   {\"then\": [{\"increment\": {\"key\": \"sent\", \"by\": 1}},
             {\"ack\": {\"group\": \"senders\", \"stream\": \"emails\", \"partition\": 0,
                      \"offset\": 18, \"token\": 43}}]}
 
-`put_delayed`, `move_delayed` and `cancel_delayed` change a delayed record with the writes, and
-`put_schedule` and `delete_schedule` a schedule. Each result has `found`, and a missing record or
+`put_delayed`, `move_delayed` and `cancel_delayed` change a delayed record with the writes, and \
+`put_schedule` and `delete_schedule` a schedule. Each result has `found`, and a missing record or \
 schedule does not fail the transaction:
   {\"then\": [{\"put\": {\"key\": \"order/17\", \"value\": \"paid\"}},
             {\"cancel_delayed\": {\"stream\": \"emails\", \"id\": \"remind/17\"}}]}
@@ -71,12 +71,13 @@ pub struct Txn {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
-  echo '{\"get\": [\"feed/ann\"], \"follow\": [{\"pointer\": \"/posts/*\", \"prefix\": \"post/\"}]}' | quorate pipeline -
+  echo '{\"get\": [\"feed/ann\"], \"follow\": [{\"pointer\": \"/posts/*\", \"prefix\": \"post/\"}]}' |
+    quorate pipeline -
   quorate pipeline list.json --json | jq -r '.steps[][].key'
 
-The document names the first keys, and where their values name the next keys; docs/reference/http-api.md describes it.
-The command prints one line for each key, and an empty line between steps. It sends further requests if the result does
-not fit into one response.")]
+The document names the first keys, and where their values name the next keys; docs/reference/http-api.md describes \
+it. The command prints one line for each key, and an empty line between steps. It sends further requests if the \
+result does not fit into one response.")]
 pub struct Pipeline {
     /// The JSON document; `-` reads it from standard input
     pub file: PathBuf,

@@ -17,9 +17,9 @@ Examples:
   quorate user add admin --role root --password-file admin.pw
   quorate user add ann --role shop --password-file ann.pw --scram      also for Kafka's SCRAM
   quorate user add billing --role shop --certificate http=billing.example
-  quorate user add metrics --role monitoring                           then: quorate token create --user metrics
+  quorate user add metrics --role monitoring                           then create a token for it
 
-The roles must exist: `quorate role grant` creates them. --password-file names the new user's password. The command
+The roles must exist: `quorate role grant` creates them. --password-file names the new user's password. The command \
 itself logs in with --token-file, or with --login and --login-password-file.")]
     Add(UserFields),
     /// Change a user's password, certificates, limits or owner.
@@ -30,7 +30,7 @@ Examples:
   quorate user set ann --requests-per-s 500 --connections 20
   quorate user set ann --disable
 
-Anything that is not named stays as it is. A new password ends the logins with the old password, but not the user's
+Anything that is not named stays as it is. A new password ends the logins with the old password, but not the user's \
 tokens. Users may change their own password.")]
     Set(SetUser),
     /// Give roles to a user.
@@ -136,10 +136,10 @@ pub enum TokenCommand {
     #[command(after_help = "\
 Examples:
   quorate token create --user admin > admin.token
-  quorate token create --user ann --password-file ann.pw > ann.token       ann logs in to get her own token
+  quorate token create --user ann --password-file ann.pw > ann.token   ann gets her own token
   quorate token create --user ann --role shop --ttl-s 30d --label deploy
 
-Standard output has only the token. The cluster stores a hash, so the token cannot be shown again.
+Standard output has only the token. The cluster stores a hash, so the token cannot be shown again. \
 Use it with --token-file, QUORATE_TOKEN_FILE or `Authorization: Bearer`, or as the user's password.")]
     Create(CreateToken),
     /// List the IDs and expiry times of tokens, of all users that you may see or of --user.

@@ -25,11 +25,11 @@ Examples:
   quorate value zadd --keyspace board game/1 ann 10          of values = sorted_set
   quorate value zrange --keyspace board game/1 --reverse --limit 10
   quorate value set --keyspace carts ann milk                of values = siblings: one more
-  quorate value set --keyspace carts ann 'milk, bread' --context CONTEXT    instead of those that were read
-  quorate value expire --keyspace carts ann 60000            without a leader: deleted after a minute
+  quorate value set --keyspace carts ann 'milk, bread' --context CONTEXT   replaces the values read
+  quorate value expire --keyspace carts ann 60000            leaderless: deleted after a minute
 
-incr and zincr add twice if they are sent twice, so the command retries them after an unknown outcome
-only with an idempotency key. Exit code 7 if a change is provisional.
+incr and zincr add twice if they are sent twice, so the command retries them after an unknown outcome \
+only with an idempotency key. Exit code 7 if a change is provisional. \
 See docs/concepts/typed-values.md.")]
 pub struct ValueArgs {
     /// The subcommand.

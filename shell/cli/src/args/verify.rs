@@ -16,10 +16,11 @@ Examples:
   quorate verify --keyspace canary
   quorate verify --keyspace canary --seconds 20m --rate 50        during an upgrade
 
-Clients use keys, transactions, sessions, idempotency keys, locks and watches at each endpoint. The checkers of
-`quorate check` then judge their histories. The command injects no fault, and says nothing about other keyspaces. It
-needs `read` and `write` on the prefix quorate-verify/, and deletes its keys. An interrupt ends the run early, with a
-verdict. Each failed attempt lowers the availability, although an application's client would retry at another endpoint.
+Clients use keys, transactions, sessions, idempotency keys, locks and watches at each endpoint. The checkers of \
+`quorate check` then judge their histories. The command injects no fault, and says nothing about other keyspaces. It \
+needs `read` and `write` on the prefix quorate-verify/, and deletes its keys. An interrupt ends the run early, with \
+a verdict. Each failed attempt lowers the availability, although an application's client would retry at another \
+endpoint.
 
 Exit codes: 0 valid, 1 invalid, 2 no run or wrong usage, 3 undecided (not a pass).")]
 pub struct Verify {

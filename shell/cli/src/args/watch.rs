@@ -16,9 +16,9 @@ Examples:
   quorate watch --prefix users/ --after 17,4,9 all changes after a list with this position
   quorate watch --prefix '' --json | jq -c .events
 
-The command prints each change once, and those of one shard in the order of their revisions. When a node
-fails, it continues on another node without a gap. It ends with COMPACTED (exit code 1) if the next
-revisions were removed: then run `quorate list --json` again, and watch after its position. --json prints
+The command prints each change once, and those of one shard in the order of their revisions. When a node \
+fails, it continues on another node without a gap. It ends with COMPACTED (exit code 1) if the next \
+revisions were removed: then run `quorate list --json` again, and watch after its position. --json prints \
 one object per revision, with the position after it.")]
 pub struct Watch {
     /// The key to watch
@@ -72,7 +72,7 @@ Examples:
   quorate compact --revision 1000
   quorate compact --position 17,4,9            all shards, up to the position of a list
 
-Removes the history up to the revision, which then can be neither watched nor read. The newest version
+Removes the history up to the revision, which then can be neither watched nor read. The newest version \
 of every key is kept. Old history is also removed automatically (history_ttl_s of the contract).")]
 pub struct Compact {
     /// The newest revision that can no longer be watched afterwards

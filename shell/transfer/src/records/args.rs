@@ -24,8 +24,8 @@ Examples:
   quorate stream put sync ann --name ann --delay-ms 0 --if-waiting keep     at most one waits
   quorate stream read orders --json | quorate stream put copy --file - --format json
 
-Each record is appended once, even if a node fails meanwhile. Only the records of one partition have
-an order: give related records the same key. If --file stops early, the error names the options that
+Each record is appended once, even if a node fails meanwhile. Only the records of one partition have \
+an order: give related records the same key. If --file stops early, the error names the options that \
 continue it."
 )]
 pub struct Put {
@@ -117,10 +117,10 @@ Examples:
   quorate stream read orders --values > orders.jsonl
   quorate stream read orders --group billing --follow    start several to share the work
 
-Each line has partition, offset, key and value, separated by tabs. Control characters are escaped, and
+Each line has partition, offset, key and value, separated by tabs. Control characters are escaped, and \
 a tombstone has no value column. --json prints an object for each record, with timestamp and headers.
 
-With --group, records are committed after they are printed, so a crash can repeat them. A pipe's
+With --group, records are committed after they are printed, so a crash can repeat them. A pipe's \
 reader must have read them. If a node fails, the command continues at another node.")]
 pub struct Read {
     /// The first record: earliest, latest, an offset, or time:MS (milliseconds since the Unix epoch)
