@@ -30,6 +30,8 @@ const STILL_US_MAX: u64 = 15 * SECOND;
 const _: () = assert!(STILL_US_MAX < PROGRESS_US);
 /// Time after the faults from which the operator cancels a reshard that is only slow, so that the world ends in time.
 const SLOW_US_MAX: u64 = 5 * SECOND;
+/// Longest lead of a reshard over another command. It is about the time of a reshard without faults.
+const BESIDE_US_MAX: u64 = 500 * MS;
 
 pub(super) fn phase(op: ReshardOp) -> Request {
     Request::new(KEYSPACE, Op::Catalog(CatalogOp::Reshard(op)))
@@ -59,23 +61,45 @@ pub(super) async fn begin_restore(client: &Customer, contract: Contract) -> Opti
 
 /// Tries one reshard, and leaves none running. Returns `None` if the cluster's version has no reshards.
 pub(super) async fn run(client: &Customer) -> Option<()> {
-    let to =
-        Sharding { shards: client.pick(&[1, 2, 3, 4]), hash: client.pick(&[KeyHash::Xxh3, KeyHash::Slots]) };
-    let is_in_chaos = client.in_chaos();
-    let probes_pause = is_in_chaos && client.chance(500);
-    client.shop.is_resharding.set(true);
+    let to = any_sharding(client);
+    let probes_pause = client.in_chaos() && client.chance(500);
     client.shop.held_stage.set(probes_pause.then_some(ReshardStage::Settling));
-    client.choose_node();
-    let started =
-        client.response(client.send(phase(ReshardOp::Start(ReshardSettings::new(to))), PHASE_MS)).await;
-    let is_supported = !started.as_ref().is_err_and(|problem| problem.code == ErrorCode::UnsupportedVersion);
-    if let Some(CatalogAnswer::Started(job)) = answer(started) {
-        client.shop.reshard.replace(Some(client.enter(Feature::Reshard)));
-        let mut watch = Watch { client, state: (*job, ReshardProgress::default()), may_give_up: is_in_chaos };
+    let started = start(client, to).await;
+    let is_supported = started.as_ref().err() != Some(&Some(ErrorCode::UnsupportedVersion));
+    if let Ok(mut watch) = started {
         watch.follow(probes_pause).await;
     }
     cancel_any(client).await;
     is_supported.then_some(())
+}
+
+/// Runs another operator's command during a reshard. The reshard may then finish, if the command has succeeded.
+pub(super) async fn beside(client: &Customer, command: impl Future<Output = Option<()>>) -> Option<()> {
+    let started = start(client, any_sharding(client)).await;
+    client.pause(client.below(BESIDE_US_MAX)).await;
+    let result = command.await;
+    if let (Ok(mut watch), Some(())) = (started, result) {
+        watch.reach(ReshardStage::Done).await;
+    }
+    cancel_any(client).await;
+    result
+}
+
+fn any_sharding(client: &Customer) -> Sharding {
+    Sharding { shards: client.pick(&[1, 2, 3, 4]), hash: client.pick(&[KeyHash::Xxh3, KeyHash::Slots]) }
+}
+
+/// The error has the code of a refusal.
+async fn start(client: &Customer, to: Sharding) -> Result<Watch<'_>, Option<ErrorCode>> {
+    let may_give_up = client.in_chaos();
+    client.shop.is_resharding.set(true);
+    client.choose_node();
+    let started =
+        client.response(client.send(phase(ReshardOp::Start(ReshardSettings::new(to))), PHASE_MS)).await;
+    let code = started.as_ref().err().map(|problem| problem.code);
+    let Some(CatalogAnswer::Started(job)) = answer(started) else { return Err(code) };
+    client.shop.reshard.replace(Some(client.enter(Feature::Reshard)));
+    Ok(Watch { client, state: (*job, ReshardProgress::default()), may_give_up })
 }
 
 /// The operator's last view of one job.

@@ -58,13 +58,15 @@ impl RestoreJob {
         while shop.is_disconnected.get() && Rc::strong_count(&shop.connections) > 1 {
             client.pause(20 * MS).await;
         }
+        let mut meets_reshard = client.plan.has(Feature::Reshard) && client.chance(500);
         loop {
             client.follow_era();
             reshard::cancel_any(client).await;
-            if self.replace(client).await.is_some()
-                && self.compare(client).await.is_some()
-                && !client.is_cut()
-            {
+            let replaced = match std::mem::take(&mut meets_reshard) {
+                true => reshard::beside(client, self.replace(client)).await,
+                false => self.replace(client).await,
+            };
+            if replaced.is_some() && self.compare(client).await.is_some() && !client.is_cut() {
                 return shop.end_restore(client.now_us(), self.backup.total());
             }
             client.back_off().await;

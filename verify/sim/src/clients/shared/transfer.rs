@@ -83,7 +83,8 @@ impl<'a> Transfer<'a> {
                             matches!(problem.code, ErrorCode::Conflict | ErrorCode::InvalidArgument);
                         refusals += u32::from(is_deleted || is_final);
                         if refusals == REFUSALS_MAX {
-                            client.expect(is_deleted, || {
+                            // A restore cannot continue in the new shards of a reshard.
+                            client.expect(is_deleted || client.shop.reshard.borrow().is_some(), || {
                                 format!("{:?} of shard {shard}: {problem}", section.kind())
                             });
                             return None;
