@@ -310,6 +310,14 @@ impl<'a> Target<'a> {
         format!("{} {}", self.backup, info.group.0).into_bytes()
     }
 
+    /// Whether the restore of any backup has begun in the keyspace's present shards, and has not ended.
+    ///
+    /// # Errors
+    /// If the mark cannot be read.
+    pub async fn is_unfinished(&self, info: &KeyspaceInfo) -> Result<bool, Problem> {
+        Ok(self.mark(FactOp::Get).await?.value.ends_with(format!(" {}", info.group.0).as_bytes()))
+    }
+
     /// The number of this restore: the revision of the record that marks it as running.
     pub(crate) async fn run(&self) -> Result<u64, Problem> {
         let mark = self.mark(FactOp::Get).await?;

@@ -6,6 +6,7 @@ use axum::{
     body::Body,
     http::{HeaderMap, Uri},
 };
+use backup_service::ServerCalls;
 use backups::capacity::Capacity;
 use gateway::{NodeHandle, Scope};
 use node::catalog::{
@@ -40,6 +41,7 @@ struct Wanted {
     old: Contract,
     new: Contract,
     facts: ReshardFacts,
+    is_being_restored: bool,
 }
 
 /// A sentence about an obstacle, and the next step that removes it.
@@ -82,11 +84,15 @@ impl Wanted {
         let known = |name: &str| KeyHash::ALL.iter().copied().find(|hash| hash.name() == name);
         let unknown = || invalid("hash is neither \"slots\" nor \"xxh3\"".to_owned());
         let hash = request.hash.as_deref().map(|name| known(name).ok_or_else(unknown)).transpose()?;
-        let old = node.keyspace(Scope::new(name.clone(), time_limit)).await?.0.contract;
+        let (info, _) = node.keyspace(Scope::new(name.clone(), time_limit)).await?;
+        let old = info.contract;
         check_movable(&name, &old)?;
         versions::require("a reshard", Feature::ReshardJobs.since(), node.cluster_version())?;
         let new = backups::plan::with_shards(old, request.shards, hash);
-        Ok(Wanted { node, name, request, old, new, facts })
+        let calls = ServerCalls::new(node.clone());
+        let target = calls.target(name.clone(), String::new(), Instant::now() + time_limit);
+        let is_being_restored = target.is_unfinished(&info).await?;
+        Ok(Wanted { node, name, request, old, new, facts, is_being_restored })
     }
 
     async fn plan(&self) -> Result<(ReshardPlan, Obstacles), Problem> {
@@ -108,6 +114,11 @@ impl Wanted {
         let outages = problems.filter(|it| it.state == HealthState::Outage && !it.nodes.is_empty());
         let (mut certain, mut doubtful) =
             (Vec::from_iter(outages.map(|it| (it.message, START_NODES))), broken_clients(&capacity, *new));
+        if self.is_being_restored {
+            let sentence =
+                format!("a restore of keyspace {name} is unfinished, and could not continue in new shards");
+            doubtful.push((sentence, "wait for its end, or repeat `quorate restore` if it no longer runs"));
+        }
         let leases: u64 = shards.iter().map(|it| it.leases).sum();
         if keeps(DroppedKind::Leases) && leases > LEASES_MAX * u64::from(new.shards) {
             let sentence =

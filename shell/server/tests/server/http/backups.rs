@@ -56,11 +56,19 @@ async fn a_shard_is_sent_whole_and_comes_back_into_an_empty_keyspace_alone() {
         assert!(answer["records"].as_u64() > Some(0), "{answer}");
         assert!(is_named().await);
     }
+    let reshard = async || {
+        let start = "/v1/keyspaces/orders/reshard/start";
+        crate::nodes::send(&node, Method::POST, start, serde_json::json!({"shards": 2})).await
+    };
+    let (status, refused) = reshard().await;
+    assert!(status >= 400 && refused.to_string().contains("orders is unfinished"), "{refused}");
     let end = Section::of(Kind::End, &backup::End::default()).encode();
     assert_eq!(send(&node, Method::POST, path, &[], end.to_vec()).await.status(), StatusCode::OK);
     assert!(!is_named().await);
     let value = get(&node, "/v1/keyspaces/orders/keys/b", &[]).await;
     assert_eq!(value.text().await.unwrap(), "b".repeat(100));
+    let (status, started) = reshard().await;
+    assert!(status < 300, "{started}");
     node.stop().await;
 }
 
