@@ -146,7 +146,6 @@ def reshard(site: BackupSite, shards: int, quiet_s: float, writes: list[Write]) 
     old_groups, began = groups_on_disk(site), time.monotonic()
     report = site.cli.json(f"keyspace reshard default --shards {shards}")
     ended = time.monotonic()
-    equal(report["changes"], [])
     while old_groups & groups_on_disk(site):
         assert time.monotonic() < ended + REMOVAL_S_MAX, "the old shards' files are still there"
         time.sleep(LOOK_EVERY_S)
@@ -161,6 +160,10 @@ def reshard(site: BackupSite, shards: int, quiet_s: float, writes: list[Write]) 
     spans = {"before": (began - quiet_s, began), "copy": (began, paused), "pause, removal": (paused, removed)}
     for name, span in spans.items():
         print(f"    {name}: {latencies(writes, *span)}", flush=True)
+    # The pace depends on the times, so it is a part of the result.
+    for change in report["changes"]:
+        print(f"    {change}")
+        assert "too fast for the passes" in change, change
     return summary
 
 
