@@ -71,7 +71,9 @@ impl Node {
                 self.submit_client(now, token, waiting.request, deadline_ms);
             } else if deadline_ms <= self.config.late_ms(now) {
                 let problem = match waiting.request.op {
-                    Op::Fetch(_) => problems::too_stale(&waiting.request.keyspace, Read::Causal),
+                    Op::Fetch(_) | Op::Query(_) => {
+                        problems::too_stale(&waiting.request.keyspace, Read::Causal)
+                    }
                     _ => problems::session_unchecked(),
                 };
                 self.outbox.reply(token, Err(problem));

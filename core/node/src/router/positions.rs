@@ -11,10 +11,13 @@
 //! A write does not wait for a shard that has no serving replica here, since that would cost a round trip. Nor
 //! does it wait for a placed shard that has stopped, since the other shards may work for long without that shard. The
 //! audit of the frontier checks such a position against the leader lists, or asks the shard's leader.
+//!
+//! A group that is newer than this node's list of keyspaces may have replaced the shards that a causal read needs, so
+//! only a leader could answer that read. The read checks such a group first, or its session would never read locally.
 
 use std::collections::BTreeSet;
 
-use types::{GroupId, Now, SessionToken, contract::Replication};
+use types::{GroupId, Guarantee, Now, SessionToken, contract::Replication};
 
 use super::routing::only_group_of;
 use crate::{
@@ -123,7 +126,15 @@ impl KnownPositions<'_> {
     ) -> bool {
         let stores = matches!(request.op, Op::Command(_) | Op::Once(..) | Op::Acquire(_))
             || matches!(&request.op, Op::Redis(op) if op.may_write());
-        let waits = matches!(request.op, Op::Fetch(_));
+        let fetches = matches!(request.op, Op::Fetch(_));
+        // An unknown group may have replaced the keyspace's shards.
+        let is_unknown =
+            |group: GroupId| self.followed.is_some_and(|followed| group.create_revision() > followed);
+        // While the meta group cannot decide, the shard's leader answers a causal read.
+        let waits = fetches
+            || request.options.session.iter().any(|(group, _)| is_unknown(group))
+                && self.directory.requested(request) == Guarantee::Causal
+                && !self.lacks_leader(GroupId::META);
         // A replica serves the requests for its fallback alone, also while it is cut off.
         if !(stores || waits) || request.op.is_for_fallback() || request.options.session.groups() == 0 {
             return true;
@@ -135,16 +146,15 @@ impl KnownPositions<'_> {
         };
         let own = if stores { only_group_of(self.directory, request) } else { None };
         let shard = request.options.shard;
-        let is_fetched = |group| {
-            // An unknown group may have replaced the keyspace's shards.
-            self.followed.is_some_and(|followed| GroupId::create_revision(group) > followed)
-                || (0..)
+        let is_fetched = |group: GroupId| {
+            fetches
+                && (0..)
                     .zip(keyspace.groups())
                     .any(|(at, id)| id == group && shard.is_none_or(|shard| shard == at))
         };
         let has_stopped = |group| self.lacks_leader(group) && self.directory.placement(group).is_some();
         let matters = |group| {
-            (if stores { Some(group) != own } else { is_fetched(group) })
+            (if stores { Some(group) != own } else { is_unknown(group) || is_fetched(group) })
                 && !self.is_elsewhere(group)
                 && !has_stopped(group)
         };

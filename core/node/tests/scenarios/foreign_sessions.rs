@@ -108,6 +108,22 @@ fn reads_and_watches_are_served_and_lose_the_position() {
     }
 }
 
+/// A session that only read kept the group, so each of its causal reads needed the leader.
+#[test]
+fn a_causal_read_drops_an_unknown_group_and_then_needs_no_leader() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    prepare(&mut cluster);
+    let (at, unknown) = (NodeId(0), GroupId::of_keyspace(1_000));
+    let mut session: SessionToken = [(unknown, 7)].into_iter().collect();
+    for _ in 0..2 {
+        let causal = Options { read: Some(Read::Causal), ..with(&session) };
+        session =
+            call_with(&mut cluster, at, "default", get("k"), causal).expect("it is read").receipt.session;
+        assert_eq!(session.seen(unknown), 0);
+        cluster.isolate(at);
+    }
+}
+
 #[test]
 fn a_keyspace_that_has_stored_an_impossible_position_recovers() {
     let mut cluster = Cluster::new(1, Limits::default());
