@@ -8,6 +8,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -56,6 +57,9 @@ struct Inode {
     pending: Vec<UnsyncedChange>,
     linked: bool,
     handles: u64,
+    /// Number of reads since [`MemFiles::fail_reads`], and the numbers of those that fail.
+    reads: u64,
+    failing_reads: Range<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -118,6 +122,21 @@ impl MemFiles {
         assert!(nth > 0, "syncs are counted from 1");
         let disk = &mut *self.lock();
         disk.fail_sync_at = Some(disk.syncs + nth);
+    }
+
+    /// Makes these reads of a file, counted from 0 from now, fail with [`DiskError::Io`].
+    ///
+    /// # Panics
+    /// If the file does not exist.
+    pub fn fail_reads(&self, name: &str, reads: Range<u64>) {
+        let disk = &mut *self.lock();
+        let inode = disk.inode_named(name).expect("failing the reads of a file that exists");
+        (inode.reads, inode.failing_reads) = (0, reads);
+    }
+
+    /// Number of a file's reads since [`MemFiles::fail_reads`], including failed ones.
+    pub fn reads(&self, name: &str) -> u64 {
+        self.lock().inode_named(name).map_or(0, |inode| inode.reads)
     }
 
     /// Makes the disk stop after this many more changing operations (create, rename, remove, write, length change,
@@ -290,7 +309,11 @@ impl File for MemFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         let disk = &mut *self.disk()?;
         let end = offset.checked_add(buffer.len() as u64);
-        let bytes = &disk.inode(self.id).current;
+        let Inode { current: bytes, reads, failing_reads, .. } = disk.inode(self.id);
+        *reads += 1;
+        if failing_reads.contains(&(*reads - 1)) {
+            return Err(DiskError::Io("the read failed".into()));
+        }
         match end {
             Some(end) if end <= bytes.len() as u64 => {
                 buffer.copy_from_slice(&bytes[offset as usize..end as usize]);

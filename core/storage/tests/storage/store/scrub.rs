@@ -1,6 +1,6 @@
 //! The background scrub: its coverage, its rate, and its progress across restarts.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use storage::{
     Files, Identity, MemFiles, STATE_FILE, Store, Wal, WalOptions,
@@ -134,6 +134,39 @@ fn a_lack_of_handles_is_no_damage_and_hides_none() {
     assert_eq!(fixture.pass(&mut mostly_lack_handles), []);
     fixture.files.flip(&file_name(GROUP, 1), block.position, 1);
     assert_eq!(fixture.pass(&mut mostly_lack_handles), [(file_name(GROUP, 1), block.position)]);
+}
+
+/// One failed read once listed an intact state file as damaged, for which the manual says to replace the disk.
+#[test]
+fn one_failed_read_is_no_damage_but_a_lasting_failure_is() {
+    for name in [STATE_FILE.to_owned(), file_name(GROUP, 1)] {
+        // Each pass gets a new store, since redb refuses all reads after one failure.
+        let pass = |failing: Range<u64>| {
+            let mut fixture = Fixture::new();
+            fixture.add_segment(1);
+            fixture.files.fail_reads(&name, failing);
+            (fixture.pass(|_| {}), fixture.files.reads(&name))
+        };
+        assert_eq!(pass(0..u64::MAX).0, [(name.clone(), 0)]);
+        for nth in 0.. {
+            let (found, reads) = pass(nth..nth + 1);
+            assert_eq!(found, [], "read {nth} of {name}");
+            if reads <= nth {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_reader_reports_a_block_only_after_two_failed_reads() {
+    let mut fixture = Fixture::new();
+    let [block, ..] = fixture.add_segment(1);
+    for (failures, is_damaged) in [(1, false), (2, true)] {
+        fixture.files.fail_reads(&file_name(GROUP, 1), 0..failures);
+        assert_eq!(fixture.store.block(GROUP, block).load().is_err(), is_damaged);
+        assert_eq!(fixture.store.segments().take_damaged().len(), usize::from(is_damaged));
+    }
 }
 
 #[test]
