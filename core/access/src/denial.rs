@@ -10,12 +10,8 @@ const COMMAND_BYTES_MAX: usize = 1024;
 /// The error for a request that lacks a permission: `PERMISSION_DENIED`, or `UNAUTHENTICATED` without a user.
 pub fn denial(user: Option<&str>, need: &Need<'_>) -> Problem {
     let Some(user) = user else {
-        let next_step = match grant_command(crate::ANONYMOUS, need) {
-            Some(command) => {
-                format!("log in with a password or a token, or allow it to everybody: {command}")
-            }
-            None => "log in with a password or a token".to_owned(),
-        };
+        // A command for the role `anonymous` would open the data to everybody if somebody pasted it.
+        let next_step = "log in with a password or a token";
         let message = format!("the client is not logged in, and the request needs {need}");
         return Problem::not_applied(ErrorCode::Unauthenticated, message, next_step);
     };

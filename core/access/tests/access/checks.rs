@@ -128,7 +128,9 @@ fn a_denial_names_the_user_the_permission_and_the_command() {
     assert_eq!(problem.code, ErrorCode::PermissionDenied);
     assert_eq!(problem.message, r#"the user "ann" lacks write on the key "shop/1" in the keyspace "a""#);
     assert!(problem.next_step.ends_with(": quorate role grant user:ann write --keyspace a --key shop/1"));
-    assert_eq!(denial(None, &Need::Known).code, ErrorCode::Unauthenticated);
+    let anonymous = denial(None, &Need::key(Action::Write, "a", b"shop/1"));
+    assert_eq!(anonymous.code, ErrorCode::Unauthenticated);
+    assert_eq!(anonymous.next_step, "log in with a password or a token");
 
     let step = |key: &[u8]| denial(Some("ann"), &Need::key(Action::Read, "a", key)).next_step;
     assert!(step(b"it's $HOME").ends_with(r"--key 'it'\''s $HOME'"));
