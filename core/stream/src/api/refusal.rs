@@ -139,9 +139,7 @@ impl From<Refusal> for Problem {
             Refusal::NoPartition { .. } => (InvalidArgument, "use an existing partition"),
             Refusal::Exists(_) => (Conflict, "use another name, or change it: quorate stream alter NAME"),
             Refusal::OtherVersion(_) => (Conflict, "read the contract again: quorate stream show NAME"),
-            Refusal::Invalid(_) => {
-                (InvalidArgument, "correct the request; docs/concepts/streams.md has the rules")
-            }
+            Refusal::Invalid(_) => (InvalidArgument, "correct the request"),
             Refusal::InvalidDelay(_) => {
                 (InvalidArgument, "correct the request; docs/reference/schedules.md has the rules")
             }
