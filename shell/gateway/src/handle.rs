@@ -397,6 +397,7 @@ impl NodeHandle {
             result = Box::pin(kept.outlast_pause(result, key, bytes, deadline)).await;
         }
         let mut reply = result?;
+        self.pass.check_shards_after(&reply)?;
         if let Some((read, row)) = counted.as_ref().and_then(|counted| counted.answered(&reply.body)) {
             let contract = || self.contract(&reply.receipt.keyspace);
             let can_watch = || contract().is_some_and(|contract| contract.replication == Replication::Raft);

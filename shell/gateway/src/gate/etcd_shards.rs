@@ -3,7 +3,7 @@
 
 use access::Api;
 use host::run::NodeView;
-use node::{Op, Request};
+use node::{Op, Reply, ReplyBody, Request};
 use types::{ErrorCode, Problem};
 
 use super::Pass;
@@ -35,5 +35,19 @@ impl Pass {
     /// Like [`Pass::check_shards`], for a request. It must follow each wait, during which a reshard can switch.
     pub(crate) fn check_shards_of(&self, request: &Request) -> Result<(), Problem> {
         if matches!(request.op, Op::Catalog(_)) { Ok(()) } else { self.check_shards(&request.keyspace) }
+    }
+
+    /// Withholds a reply that new shards may have given, since a reshard can switch while the node has the request. The
+    /// node publishes the switch before any such reply.
+    pub(crate) fn check_shards_after(&self, reply: &Reply) -> Result<(), Problem> {
+        if matches!(reply.body, ReplyBody::Catalog(_)) {
+            return Ok(());
+        }
+        let keyspace = &reply.receipt.keyspace;
+        self.check_shards(keyspace).map_err(|refusal| {
+            let message =
+                format!("the call may have been applied: keyspace {keyspace} got several shards meanwhile");
+            Problem::unknown(ErrorCode::Unavailable, message, refusal.next_step)
+        })
     }
 }
