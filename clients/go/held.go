@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -118,6 +119,9 @@ func (h *heldJob) afterError(err error, text string) jobResult {
 		return jobResult{action: actionRelease}
 	case isObstacle(err, isEntrusted):
 		return jobResult{action: actionSnooze, delay: new(snoozeTime)}
+	case hasCode(err, ErrPermissionDenied) && !strings.HasPrefix(h.Stream, queuePrefix):
+		// Further attempts would only repeat the job's outside effects. A replay repeats no recorded step.
+		return jobResult{action: actionReject, text: text}
 	}
 	return jobResult{action: actionFail, text: text}
 }

@@ -20,6 +20,8 @@ from quorate import (
     InvalidArgumentError,
     PermissionDeniedError,
     ProtectedError,
+    Run,
+    RunFailed,
     UnauthenticatedError,
     UserLimits,
 )
@@ -76,6 +78,36 @@ def test_a_denial_is_final_ends_a_watch_and_is_audited(admin: Client) -> None:
         assert page.records
         records += page.records.values()
     assert WORD not in json.dumps(records, ensure_ascii=False)
+
+
+def test_a_denied_transaction_awaits_its_grant_and_a_denied_step_fails_at_once(admin: Client) -> None:
+    queue, effects = "_runs.order", list[str]()
+    needs = [Grant(may, "default", kind, name=queue) for may in ("read", "write") for kind in ("streams", "groups")]
+    admin.access.update_role("clerks", grant=needs)
+    admin.access.add_user("cleo", password=WORD, roles=["clerks"])
+    with logged_in(admin.endpoints, "cleo") as cleo:
+        shop, wakeups = cleo.keyspace(), admin.keyspace().group(queue)
+
+        @shop.function("order")
+        def order(run: Run, kind: str) -> str:
+            run.step("mail", lambda _: effects.append(f"mail {kind}"), undo=lambda _: effects.append(f"undo {kind}"))
+            if kind == "plain":
+                run.step("pay", lambda _: shop.put("shop/paid", "1").revision)
+            else:
+                run.transaction("pay", lambda tx: tx.put("shop/paid", "1"), attempts=1)
+            return "paid"
+
+        for kind in ("plain", "txn"):
+            order.start(kind, kind)
+        order.worker().run_until_idle()
+        with pytest.raises(RunFailed, match="lacks"):
+            order.result("plain", 0)
+        [waiting] = wakeups.jobs(queue, "retrying").jobs
+        assert "shop/paid" in str(waiting.last_error)
+        admin.access.update_role("clerks", grant=[READ, WRITE])
+        wakeups.run_job(queue, waiting.partition, waiting.offset)
+        order.worker().run_until_idle()
+        assert (order.result("txn", 0), sorted(effects)) == ("paid", ["mail plain", "mail txn", "undo plain"])
 
 
 def test_users_roles_and_tokens_are_administered(admin: Client) -> None:

@@ -1,12 +1,13 @@
 // A job that a worker holds: its lease, its handler and its time limit.
 
 import { automaticKey } from './call.js';
-import { aborted, amended, invalid, notApplied, type QuorateError } from './errors.js';
+import { aborted, amended, hasCode, invalid, notApplied, type QuorateError } from './errors.js';
 import { wasStopped } from './host.js';
 import { Attempt, describe, fenced, Job } from './job.js';
 import { CERTAIN_SHARE } from './lease.js';
 import { backoffMs } from './policy.js';
 import type { CallOptions } from './request.js';
+import { QUEUE_PREFIX } from './runs.js';
 import { Scope, sleep } from './scope.js';
 import { standBy } from './standby.js';
 import { traced } from './trace.js';
@@ -141,9 +142,11 @@ export class HeldJob extends Attempt {
       if (!this.scope.aborted) this.holder.report(error, this.job);
       const { stop } = this.holder;
       const isOfStop = wasStopped(error) && !(await sleep(STOP_LAG_MS, stop));
+      // Further attempts would only repeat the job's outside effects. A replay repeats no recorded step.
+      const isFinal = hasCode(error, 'PERMISSION_DENIED') && !this.job.stream.startsWith(QUEUE_PREFIX);
       if (isOfStop || this.holder.isSignalled || this.#hasLapsed) this.#conclude({ action: 'release' });
       else if (isObstacle(error, this.isEntrusted)) this.#conclude({ action: 'snooze', delayMs: SNOOZE_MS });
-      else this.#conclude({ action: 'fail', error: errorText(error) });
+      else this.#conclude({ action: isFinal ? 'reject' : 'fail', error: errorText(error) });
     }
     this.#timeLimit.end();
   }

@@ -319,10 +319,12 @@ export class Replay implements Run {
       );
     } catch (error) {
       claim.check(isNew);
-      // As for a job, a stop and an outage of the cluster cost no attempt.
-      if (this.job[ATTEMPT]().isSignalled || isObstacle(error, false)) claim.end({ action: 'throw', error });
+      const isDenied = hasCode(error, 'PERMISSION_DENIED');
+      // As for a job, a stop and an outage cost no attempt. A denied transaction has no effect, and awaits its grant.
+      const isExcused = isObstacle(error, false) || (isDenied && plan.isTransaction);
+      if (this.job[ATTEMPT]().isSignalled || isExcused) claim.end({ action: 'throw', error });
       else this.job[ATTEMPT]().report(error, this.job);
-      const attempts = Object(error).name === 'Reject' ? 1 : plan.attempts;
+      const attempts = isDenied || Object(error).name === 'Reject' ? 1 : plan.attempts;
       await claim.commit({ last: record({ error: textOf(error), attempts_max: attempts, delay_ms: plan.backoffMs }) });
       this.#recorded(name);
       throw new Cancelled();

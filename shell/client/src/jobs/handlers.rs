@@ -23,7 +23,11 @@ use tokio::{
 use super::{
     Job, StopRequests, Worker, WorkerError, job::Stage, results::PendingResult, work_loop::is_outage,
 };
-use crate::{Code, api::streams::JobAction, error::describe};
+use crate::{
+    Code,
+    api::{runs::QUEUE_PREFIX, streams::JobAction},
+    error::describe,
+};
 
 /// The wait of a job that has met an outage or a lack of space.
 const SNOOZE: Duration = Duration::from_secs(5);
@@ -313,15 +317,22 @@ impl Handlers {
             self.postpone(job, None, error.text);
         } else if error.is_obstacle(job.stage()) {
             self.postpone(job, Some(SNOOZE), error.text);
+        } else if error.code == Some(Code::PermissionDenied) && !job.stream.starts_with(QUEUE_PREFIX) {
+            // Further attempts would only repeat the job's outside effects. A replay repeats no recorded step.
+            self.end_with_error(job, JobAction::Reject, error.text);
         } else {
             self.fail(job, error.text);
         }
     }
 
-    /// Fails the attempt, unless the job has a result.
     fn fail(&mut self, job: Job, error: String) {
+        self.end_with_error(job, JobAction::Fail, error);
+    }
+
+    /// Ends the attempt with this action, unless the job has a result.
+    fn end_with_error(&mut self, job: Job, action: JobAction, error: String) {
         if job.advance(Stage::Reporting).lacks_result() {
-            self.push_result(PendingResult::new(&job, JobAction::Fail).with_error(&error));
+            self.push_result(PendingResult::new(&job, action).with_error(&error));
         }
         self.worker.report(Some(WorkerError::Handler { job, error }));
     }

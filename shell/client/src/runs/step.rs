@@ -15,7 +15,7 @@ use super::{
     run::{commit_of, new_step},
 };
 use crate::{
-    Error, Transaction,
+    Code, Error, Transaction,
     api::runs::{NewStep, RUN_NAME_BYTES_MAX, UNDO_PREFIX},
     streams::milliseconds,
     traced_records::traced,
@@ -157,7 +157,7 @@ impl Run {
             execution.flush().await?;
             run.check_running(kind)?;
             execution.job.restart_time_limit();
-            let began = Instant::now();
+            let (began, is_transaction) = (Instant::now(), matches!(body, Body::Transaction(_)));
             let work: ValueFuture<'_> = match body {
                 Body::Plain(body) => Box::pin(run.run_plain(&name, kind, body, began)),
                 Body::Transaction(body) => Box::pin(run.run_transaction(&name, kind, body, began)),
@@ -166,7 +166,9 @@ impl Run {
             let work = in_span(&name, work);
             match work.await {
                 Ok(value) => Ok(value),
-                Err(error) => run.record_failure(ended(&name, kind, None, began), error, retries).await,
+                Err(error) => {
+                    run.record_failure(ended(&name, kind, None, began), error, retries, is_transaction).await
+                }
             }
         })
     }
@@ -218,17 +220,21 @@ impl Run {
         mut step: NewStep,
         error: RunError,
         retries: Retries,
+        is_transaction: bool,
     ) -> Result<String, RunError> {
         let (execution, name) = (&self.execution, step.name.clone());
         execution.check()?;
-        if error.is_obstacle() || execution.job.is_interrupted() {
+        let is_denied = error.code() == Some(Code::PermissionDenied);
+        // A denied transaction has no effect, and awaits its grant.
+        if error.is_obstacle() || (is_denied && is_transaction) || execution.job.is_interrupted() {
             execution.leave(Exit::Abandon(error.clone()));
             return Err(error);
         }
         self.check_running(step.kind)?;
         execution.job.report(format!("step {name:?} of run {:?}: {error}", self.id()));
         step.error = Some(error.recorded_text());
-        step.attempts_max = if matches!(error, RunError::Rejected(_)) { Some(1) } else { retries.attempts };
+        step.attempts_max =
+            if is_denied || matches!(error, RunError::Rejected(_)) { Some(1) } else { retries.attempts };
         step.delay_ms = retries.backoff.map(milliseconds);
         execution.commit(commit_of(step)).await?;
         execution.recorded(&name).unwrap_or(Err(RunError::Cancelled))

@@ -8,7 +8,7 @@ from signal import SIGHUP, SIGINT, SIGTERM, Signals
 
 from harness.cluster import alive
 from harness.deadlines import wait_until
-from http_api.workers.stage import Stage
+from http_api.workers.stage import GROUP, Stage
 
 # Short enough to end several times in a row, and long enough for renewals on a busy machine.
 LEASE_MS = 4000
@@ -23,6 +23,23 @@ def failure_harms_only_its_job(behaviour: str, stage: Stage) -> None:
     stage.wait_for_jobs(f"{behaviour} retrying 1")
     assert stage.begun() == [f"{behaviour} 1", "returns 1"], stage.begun()
     assert not stage.exits_within(0)
+
+
+def denied_job_dies_at_once(stage: Stage) -> None:
+    def grants(kind: str, name: str) -> list[dict[str, str]]:
+        return [{"action": each, "keyspace": "default", "kind": kind, "name": name} for each in ("read", "write")]
+
+    cluster, name = stage.cluster, stage.name
+    login = cluster.add_user(name, [*grants("streams", name), *grants("groups", "workers")])
+    stage.start("finishes", "returns", login=login)
+    stage.open_gate()
+    stage.wait_for_jobs("finishes dead 1")
+    [dead] = cluster.admin("GET", f"{GROUP}/jobs?stream={name}&state=dead")["jobs"]
+    assert "lacks" in dead["last_error"], dead
+    cluster.grant(f"user:{name}", grants("keys", name))
+    cluster.admin("POST", f"{GROUP}/jobs/return", {"stream": name})
+    stage.wait_for_jobs()
+    assert stage.begun() == ["finishes 1", "returns 1", "finishes 1"], stage.begun()
 
 
 def blocking_keeps_the_lease(stage: Stage) -> None:
@@ -119,6 +136,7 @@ def stop_of_the_service_costs_no_attempt(stage: Stage) -> None:
 # Each row, with the behaviours that a column may lack.
 ROWS: dict[str, tuple[Callable[[Stage], None], set[str]]] = {
     **{each: (partial(failure_harms_only_its_job, each), {each}) for each in ("raises", "exits")},
+    "denied": (denied_job_dies_at_once, {"finishes"}),
     "blocks": (blocking_keeps_the_lease, {"blocks"}),
     "returns-in-outage": (partial(work_is_reported_after_an_outage, "waits"), set()),
     "finishes-in-outage": (partial(work_is_reported_after_an_outage, "finishes"), {"finishes"}),

@@ -10,6 +10,7 @@ from pathlib import Path
 from threading import Barrier
 from typing import Any
 
+from harness.api_clients import Login
 from harness.cluster import Cluster
 from harness.deadlines import wait_until
 from http_api.workers.columns import CHILD
@@ -27,7 +28,9 @@ class Stage:
         self._gate, self._log = Path(cluster.folder, f"{name}.gate"), Path(cluster.folder, f"{name}.log")
         self._process: Any = None
 
-    def start(self, *behaviours: str, lease_ms: int = LONG_MS, grace_ms: int = LONG_MS) -> None:
+    def start(
+        self, *behaviours: str, lease_ms: int = LONG_MS, grace_ms: int = LONG_MS, login: Login | None = None
+    ) -> None:
         """Appends a job for each behaviour, starts the worker in a session of its own, and waits for the first job."""
         stream = f"/v1/keyspaces/default/streams/{self.name}"
         # A backoff would hide the end of a short lease.
@@ -37,6 +40,8 @@ class Stage:
         # A test under `nohup` or in the background has inherited ignored signals.
         command = ["env", "--default-signal", *self._command, self.name, *map(str, (lease_ms, grace_ms, self._gate))]
         environment = os.environ | self.cluster.client_environment() | {"CHILD": CHILD}
+        if login:
+            environment["QUORATE_TOKEN_FILE"] = self.cluster.token_file(login)
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
                 command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
@@ -69,7 +74,7 @@ class Stage:
         """Returns the behaviour, the state and the used attempts of each unfinished job."""
         return sorted(
             f"{base64.b64decode(job['value_base64']).decode()} {state} {job['attempts']}"
-            for state in ("waiting", "running", "retrying")
+            for state in ("waiting", "running", "retrying", "dead")
             for job in self.cluster.admin("GET", f"{GROUP}/jobs?stream={self.name}&state={state}")["jobs"]
         )
 

@@ -41,6 +41,7 @@ from quorate._models.jobs import (
     result_json,
 )
 from quorate._models.request import milliseconds
+from quorate._models.runs import QUEUE_PREFIX
 from quorate._runtime.background import AsyncWakeup, Wakeup
 from quorate._runtime.process import this_process
 
@@ -166,6 +167,9 @@ class Dispatch[J: TakenJob]:
             self._release(job)
         elif is_obstacle(failure, in_finish=job._unconfirmed is not None):
             self._snooze(job)
+        elif isinstance(failure, PermissionDeniedError) and not job.stream.startswith(QUEUE_PREFIX):
+            # Further attempts would only repeat the job's outside effects. A replay repeats no recorded step.
+            self._end(job, {**result_json(job, "reject"), "error": error_text(failure)})
         elif was_stopped(failure):
             self._orphans.append((job, failure, now + STOP_LAG_S))
         else:

@@ -9,7 +9,16 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from quorate._models.errors import InvalidArgumentError, QuorateError, at_least, invalid, several, whole, wrong_type
+from quorate._models.errors import (
+    InvalidArgumentError,
+    PermissionDeniedError,
+    QuorateError,
+    at_least,
+    invalid,
+    several,
+    whole,
+    wrong_type,
+)
 from quorate._models.jobs import error_text, is_obstacle
 from quorate._models.request import milliseconds
 from quorate._models.runs import (
@@ -355,12 +364,13 @@ class AsyncRun:
     async def _fail(self, plan: _Plan, began_at: float, failure: Exception) -> None:
         """Records a failed attempt, and raises its consequence unless the run is cancelled."""
         self._check(is_new=plan.kind != "undo")
-        dispatch = self._job._dispatch
-        # As for a job, a stop and an outage of the cluster cost no attempt.
-        if dispatch is None or dispatch.signals or is_obstacle(failure, in_finish=False):
+        dispatch, is_denied = self._job._dispatch, isinstance(failure, PermissionDeniedError)
+        # As for a job, a stop and an outage cost no attempt. A denied transaction has no effect, and awaits its grant.
+        is_excused = is_obstacle(failure, in_finish=False) or (is_denied and plan.is_transaction)
+        if dispatch is None or dispatch.signals or is_excused:
             self._state.ending = Ending("raise", failure=failure)
             raise Exit
-        attempts, text = 1 if isinstance(failure, Reject) else plan.attempts, _text(failure)
+        attempts, text = 1 if is_denied or isinstance(failure, Reject) else plan.attempts, _text(failure)
         self._report(failure)
         await self._commit(plan.record(began_at, error=text, attempts_max=attempts, delay_ms=plan.backoff_ms))
         self._is_recorded(plan.name)
