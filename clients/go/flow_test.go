@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"quorate.example/quorate"
+	"quorate.example/quorate/quoratetest"
 )
 
 const binaryKey = "\xff/ &"
@@ -47,6 +48,16 @@ func listedKeys(g quorate.Group, options quorate.JobKeyListOptions) (lines []str
 func TestBacklogOfOneKeyDoesNotDelayAnotherKey(t *testing.T) {
 	_, g := withKeys(t, append(slices.Repeat([]string{"noisy"}, 100), "quiet")...)
 	equal(t, takenKeys(g, 2), []string{"noisy", "quiet"})
+}
+
+func TestRunUntilIdleWaitsForRates(t *testing.T) {
+	rate := quorate.JobRate{Jobs: 1, Per: time.Second}
+	for _, change := range []quorate.FlowChange{{Rate: rate}, {KeyRate: rate}} {
+		_, g := withKeys(t, "a", "a", "a")
+		must(g.Limit(ctx, "s", change))
+		equal(t, len(server.RunUntilIdle(t, quoratetest.Work{Worker: g.Worker("s"), Handler: succeed})), 0)
+		equal(t, must(g.Queues(ctx)).Queues[0].Waiting, 0)
+	}
 }
 
 func TestChangeOfFlowKeepsTheOtherSettings(t *testing.T) {

@@ -61,6 +61,12 @@ func (g Group) Worker(streams ...string) Worker { return Worker{g, slices.Clone(
 // Endpoints returns the addresses with which the worker's client was created.
 func (w Worker) Endpoints() []string { return slices.Clone(w.group.keyspace.client.nodes.named) }
 
+// Queues counts the jobs of the worker's streams.
+func (w Worker) Queues(ctx context.Context) ([]JobQueue, error) {
+	counts, err := w.group.Queues(ctx)
+	return slices.DeleteFunc(counts.Queues, func(q JobQueue) bool { return !slices.Contains(w.streams, q.Stream) }), err
+}
+
 // Run calls the handler for each job, and outlasts outages. When the context ends, it takes no more jobs, waits for the
 // handlers for up to Grace, releases the rest, and returns nil. After a permanent error, such as an unknown stream, a
 // missing permission or an ordered group, it stops in the same way and returns the error.

@@ -3,6 +3,7 @@
 package quoratetest
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 )
 
 const (
-	// lookEvery is the interval at which SkipWaits checks that a record was appended.
+	// lookEvery is the interval at which SkipWaits checks that a record was appended, and RunUntilIdle a rate.
 	lookEvery = 20 * time.Millisecond
 	// endlessBackoff outlasts a test on any machine.
 	endlessBackoff = 24 * time.Hour
@@ -34,7 +35,8 @@ type Work struct {
 }
 
 // RunUntilIdle runs each worker until none has a ready job, also if handlers append jobs for each other. It returns the
-// errors of the jobs. A failed job waits for [Server.SkipWaits], whatever its backoff.
+// errors of the jobs. A failed job waits for [Server.SkipWaits], whatever its backoff. The call waits for the jobs
+// that a rate holds back, and fails the test after 30 s of that.
 func (s *Server) RunUntilIdle(t testing.TB, works ...Work) (errs []error) {
 	t.Helper()
 	for _, work := range works {
@@ -44,7 +46,9 @@ func (s *Server) RunUntilIdle(t testing.TB, works ...Work) (errs []error) {
 	}
 	var mu sync.Mutex
 	var hasWorked atomic.Bool
-	for isFirst := true; isFirst || hasWorked.Swap(false); isFirst = false {
+	var heldSince time.Time
+	// A rate may free a job just after a round, so the last round follows the check of the rates.
+	for isLast := false; ; {
 		for _, work := range works {
 			options := work.Options
 			options.UntilIdle, options.Signals = true, false
@@ -64,8 +68,37 @@ func (s *Server) RunUntilIdle(t testing.TB, works ...Work) (errs []error) {
 				return work.Handler(ctx, job)
 			}, options))
 		}
+		if hasWorked.Swap(false) {
+			isLast = false
+			continue
+		}
+		if isLast {
+			return errs
+		}
+		stream := heldByRate(t, works)
+		if isLast = stream == ""; isLast {
+			continue
+		}
+		if heldSince = cmp.Or(heldSince, time.Now()); time.Since(heldSince) >= timeout {
+			t.Fatalf("a rate still holds back jobs of %s after %v: raise or unset Rate and KeyRate in the test", stream, timeout)
+		}
+		time.Sleep(lookEvery)
 	}
-	return errs
+}
+
+// heldByRate returns a stream of the workers in which jobs wait for a rate, or else "".
+func heldByRate(t testing.TB, works []Work) string {
+	for _, work := range works {
+		queues, err := work.Worker.Queues(t.Context())
+		check(t, err)
+		for _, queue := range queues {
+			if flow := queue.Flow; flow != nil && queue.Waiting > 0 &&
+				(flow.Blocked == quorate.WaitRate || flow.Blocked == "" && flow.Keys[quorate.WaitRate] > 0) {
+				return queue.Stream
+			}
+		}
+	}
+	return ""
 }
 
 // SkipWaits makes all delayed records jobs, and ends each backoff, snooze, and sleep or timeout of a run. It returns the

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from conftest import binary
@@ -41,6 +42,27 @@ def test_workers_feed_each_other_and_waits_are_skipped(quorate_keyspace: Keyspac
     assert quorate_server.skip_waits(shop) == 3
     assert (quorate_server.run_until_idle(*works), sorted(sent)) == ([], ["later", "later", "now"])
     assert quorate_server.skip_waits(shop) == 0
+
+
+@pytest.mark.parametrize("setting", ["rate", "key_rate"])
+def test_a_rate_is_awaited_or_named(
+    quorate_keyspace: Keyspace, quorate_server: Server, monkeypatch: pytest.MonkeyPatch, setting: str
+) -> None:
+    mails, mailers, sent = quorate_keyspace.stream("mails"), quorate_keyspace.group("mailers"), list[Job]()
+    mails.create({"groups": ["mailers"]})
+
+    def send(count: int, rate: str) -> None:
+        limits: dict[str, Any] = {setting: rate}
+        mailers.limit("mails", **limits)
+        for _ in range(count):
+            mails.append(NewRecord("hello", key="ann"))
+        quorate_server.run_until_idle((mailers.worker("mails"), sent.append))
+
+    send(3, "1/s")
+    assert len(sent) == 3
+    monkeypatch.setattr("quorate.testing.RATE_WAIT_S_MAX", 0)
+    with pytest.raises(QuorateError, match="a rate still holds back jobs of mails"):
+        send(2, "1/60m")
 
 
 def test_the_keyspace_for_asyncio_works_in_each_event_loop(

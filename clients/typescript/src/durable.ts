@@ -36,7 +36,7 @@ import {
 import { countdown, Scope, sleep } from './scope.js';
 import { Sharing } from './sharing.js';
 import { presentParent } from './trace.js';
-import { isOutage } from './work.js';
+import { isOutage, SOURCE, type Source } from './work.js';
 import { settingsOf, Worker, type WorkerOptions } from './worker.js';
 
 /** Longest wait of one request for results. */
@@ -257,6 +257,10 @@ export class FunctionWorker {
   /** The nodes that the worker's client knows. */
   get endpoints(): string[] {
     return this.#jobs.endpoints;
+  }
+
+  get [SOURCE](): Source {
+    return this.#jobs[SOURCE];
   }
 
   /** Continues up to `concurrency` runs at a time until the worker is stopped. A run that waits does not count. */

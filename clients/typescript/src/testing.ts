@@ -16,9 +16,11 @@ import type { Keyspace } from './keyspace.js';
 import { decodeProblem } from './request.js';
 import { QUEUE_PREFIX, WAIT_MS_MAX } from './runs.js';
 import { sleep } from './scope.js';
+import { SOURCE, type Source } from './work.js';
 import type { Handler, Worker, WorkerOptions } from './worker.js';
 
 const START_MS_MAX = 30_000;
+const RATE_WAIT_MS_MAX = 30_000;
 const LOOK_MS = 20;
 /** A backoff that outlasts a test on any machine. */
 const ENDLESS_BACKOFF_MS = 24 * 3_600_000;
@@ -35,7 +37,8 @@ export interface TestServer {
   /**
    * Runs each worker with its handler until none has a ready job, also if handlers append jobs for each other. Returns
    * the errors of the jobs, but throws a handler's failed assertion. A failed job waits for `skipWaits`, whatever its
-   * backoff. A durable function, or its worker, needs no handler.
+   * backoff. A durable function, or its worker, needs no handler. The call waits for the jobs that a rate holds back,
+   * and fails with `DEADLINE_EXCEEDED` after 30 s of that.
    */
   runUntilIdle(...works: Work[]): Promise<unknown[]>;
   /**
@@ -99,7 +102,9 @@ export async function startServer(binary = process.env.QUORATE_BINARY || 'quorat
     async runUntilIdle(...given) {
       const works = given.map((work) => ('worker' in work ? work.worker() : work));
       const workers = works.map((work) => (Array.isArray(work) ? work[0] : work));
-      if (workers.every((worker) => worker.endpoints.every((each) => each === endpoint))) return runUntilIdle(works);
+      const sources = workers.map((worker) => worker[SOURCE]);
+      const isOwn = workers.every((worker) => worker.endpoints.every((each) => each === endpoint));
+      if (isOwn) return runUntilIdle(works, () => heldByRate(client, sources));
       throw invalid("the worker's client is not for this test server", "create the worker from the test's keyspace");
     },
     async skipWaits({ name }) {
@@ -118,10 +123,12 @@ export async function startServer(binary = process.env.QUORATE_BINARY || 'quorat
   };
 }
 
-async function runUntilIdle(works: Prepared[]): Promise<unknown[]> {
+async function runUntilIdle(works: Prepared[], findHeld: () => Promise<string | undefined>): Promise<unknown[]> {
   const errors: unknown[] = [];
-  for (let hasWorked = true; hasWorked;) {
-    hasWorked = false;
+  let deadline = Infinity;
+  // A rate may free a job just after a round, so the last round follows the check of the rates.
+  for (let isLast = false; ;) {
+    let hasWorked = false;
     for (const work of works) {
       const options = Array.isArray(work) ? work[2] : undefined;
       const onError = (error: unknown, job?: Job) => {
@@ -141,8 +148,28 @@ async function runUntilIdle(works: Prepared[]): Promise<unknown[]> {
       }
       for (const error of errors) if (isAssertion(error)) throw error;
     }
+    if (isLast && !hasWorked) return errors;
+    const held: string | undefined = hasWorked ? undefined : await findHeld();
+    isLast = !hasWorked && held === undefined;
+    if (held === undefined) continue;
+    deadline = Math.min(deadline, performance.now() + RATE_WAIT_MS_MAX);
+    if (performance.now() >= deadline) {
+      const detail = `a rate still holds back jobs of ${held} after ${RATE_WAIT_MS_MAX} ms`;
+      throw notApplied('DEADLINE_EXCEEDED', detail, 'raise or unset rate and keyRate in the test');
+    }
+    await sleep(LOOK_MS);
   }
-  return errors;
+}
+
+/** Returns a stream of the workers in which jobs wait for a rate. */
+async function heldByRate(client: Client, sources: Source[]): Promise<string | undefined> {
+  for (const { keyspace, group, streams } of sources) {
+    for (const { stream, waiting, flow } of (await client.keyspace(keyspace).group(group).queues()).queues) {
+      const isHeld = flow?.blocked ? flow.blocked === 'rate' : flow?.keys.rate;
+      if (isHeld && waiting > 0 && streams.includes(stream)) return stream;
+    }
+  }
+  return undefined;
 }
 
 /** Knows the errors of `node:assert`, Chai, Vitest, Jest and Deno. Bun's `expect` marks only the message. */

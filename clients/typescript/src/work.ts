@@ -17,6 +17,15 @@ const ERROR_BYTES_MAX = 512;
 /** The method by which `txn.ack` tells a job that a transaction is meant to finish it. */
 export const ENTRUST = Symbol.for('quorate.entrust');
 
+/** The property by which a worker tells the test server where it takes its jobs. */
+export const SOURCE = Symbol.for('quorate.source');
+
+export interface Source {
+  keyspace: string;
+  group: string;
+  streams: string[];
+}
+
 /** The place of a job's record. */
 export interface JobName {
   readonly stream: string;

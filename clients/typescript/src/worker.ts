@@ -7,7 +7,7 @@ import { isGenerator } from './held.js';
 import { describe, type Job } from './job.js';
 import { checkOptions } from './options.js';
 import { duration, Scope } from './scope.js';
-import { defaultMember, LEASE_MS, streamList } from './work.js';
+import { defaultMember, LEASE_MS, SOURCE, type Source, streamList } from './work.js';
 
 const LEASE_MS_MAX = 30 * 60_000;
 
@@ -58,6 +58,10 @@ export class Worker {
   /** The nodes that the worker's client knows. */
   get endpoints(): string[] {
     return this.channel.transport.nodes.endpoints;
+  }
+
+  get [SOURCE](): Source {
+    return { keyspace: this.channel.keyspace, group: this.group, streams: this.#streams };
   }
 
   /**

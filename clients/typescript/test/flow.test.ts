@@ -30,6 +30,15 @@ check('a backlog of one key does not delay another key', [...Array(100).fill('no
   assert.deepEqual(await taken(group, 2), ['noisy', 'quiet']);
 });
 
+for (const setting of ['rate', 'keyRate']) {
+  check(`a test waits for the jobs behind a ${setting}`, ['a', 'a', 'a'], async (group) => {
+    const handled: Job[] = [];
+    await group.limit('s', { [setting]: { jobs: 1, perS: 1 } });
+    await server.runUntilIdle([group.worker('s'), (job) => handled.push(job)]);
+    assert.equal(handled.length, 3);
+  });
+}
+
 check('a change keeps the settings that it does not name', ['a'], async (group) => {
   const [rate, keyRate] = [
     { jobs: 30, perS: 60 },

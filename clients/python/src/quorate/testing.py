@@ -2,9 +2,11 @@
 `quorate.pytest_plugin` has fixtures.
 """
 
+import asyncio
 import contextlib
 import copy
 import json
+import math
 import os
 import pathlib
 import secrets
@@ -12,7 +14,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence, Sized
 from typing import Any
 
 from ._client._async.client import AsyncClient, AsyncKeyspace
@@ -38,6 +40,7 @@ from ._transport.credentials import Credentials
 from ._workers.home import AsyncHome, Home
 
 START_S_MAX = 30.0
+RATE_WAIT_S_MAX = 30.0
 ENDLESS_BACKOFF_S = 24 * 3600
 """A backoff that outlasts a test on any machine."""
 _KEY_WAITS = ("snooze", "breaker")
@@ -82,11 +85,14 @@ class Server:
         Returns the errors of the jobs, but raises a handler's failed assertion. A failed job waits for `skip_waits`,
         whatever its backoff. A durable function, or its worker, needs no handler.
 
-        Jobs beyond a queue's rate stay waiting. `group.limit(stream, unset=["rate", "key_rate"])` frees them.
+        The call waits for the jobs that a rate holds back, and raises `DeadlineExceededError` after 30 s of that.
         """
-        attempts, errors, seen = list[object](), list[BaseException](), -1
-        while seen < (seen := len(attempts)):
-            for work in (each.worker() if isinstance(each, Function) else each for each in works):
+        attempts, errors = list[object](), list[BaseException]()
+        prepared = [each.worker() if isinstance(each, Function) else each for each in works]
+        workers = [each._jobs if isinstance(each, FunctionWorker) else each[0] for each in prepared]
+        for pause_s in self._rounds(workers, attempts):
+            time.sleep(pause_s)
+            for work in prepared:
                 if isinstance(work, FunctionWorker):
                     with self._observed(work._jobs, errors) as observed:
                         attempts.extend(range(work._run(observed, 1, signals=False, until_idle=True)))
@@ -107,9 +113,12 @@ class Server:
         *works: tuple[AsyncWorker, Callable[[AsyncJob], Awaitable[object]]] | AsyncFunction | AsyncFunctionWorker,
     ) -> list[BaseException]:
         """Like `run_until_idle`, for asyncio."""
-        attempts, errors, seen = list[object](), list[BaseException](), -1
-        while seen < (seen := len(attempts)):
-            for work in (each.worker() if isinstance(each, AsyncFunction) else each for each in works):
+        attempts, errors = list[object](), list[BaseException]()
+        prepared = [each.worker() if isinstance(each, AsyncFunction) else each for each in works]
+        workers = [each._jobs if isinstance(each, AsyncFunctionWorker) else each[0] for each in prepared]
+        for pause_s in self._rounds(workers, attempts):
+            await asyncio.sleep(pause_s)
+            for work in prepared:
                 if isinstance(work, AsyncFunctionWorker):
                     with self._observed(work._jobs, errors) as observed:
                         attempts.extend(range(await work._run(observed, 1, signals=False, until_idle=True)))
@@ -126,6 +135,36 @@ class Server:
                 with self._observed(worker, errors) as observed:
                     await observed.run(handle, signals=False, until_idle=True)
         return errors
+
+    def _rounds(self, workers: Sequence[Worker | AsyncWorker], attempts: Sized) -> Iterator[float]:
+        """Yields the pause before each round of the workers. A rate may free a job just after a round, so the last
+        round follows the check of the rates.
+        """
+        is_last, pause_s, deadline = False, 0.0, math.inf
+        while True:
+            seen = len(attempts)
+            yield pause_s
+            if len(attempts) > seen:
+                is_last, pause_s = False, 0.0
+            elif is_last:
+                return
+            elif (stream := self._held_by_rate(workers)) is None:
+                is_last, pause_s = True, 0.0
+            else:
+                pause_s, deadline = LOOK_EVERY_S, min(deadline, time.monotonic() + RATE_WAIT_S_MAX)
+                if time.monotonic() >= deadline:
+                    detail = f"a rate still holds back jobs of {stream} after {RATE_WAIT_S_MAX:g} s"
+                    raise error(unsent("DEADLINE_EXCEEDED", detail, "raise or unset rate and key_rate in the test"))
+
+    def _held_by_rate(self, workers: Sequence[Worker | AsyncWorker]) -> str | None:
+        """Returns a stream of the workers in which jobs wait for a rate."""
+        for worker in workers:
+            for queue in self.client.keyspace(worker.group.keyspace.name).group(worker.group.name).queues().queues:
+                if (flow := queue.flow) and queue.stream in worker.streams and queue.waiting:
+                    is_held = flow.blocked == "rate" if flow.blocked else "rate" in flow.keys
+                    if is_held:
+                        return queue.stream
+        return None
 
     @contextlib.contextmanager
     def _observed[W: (Worker, AsyncWorker)](self, worker: W, errors: list[BaseException]) -> Iterator[W]:

@@ -4,7 +4,7 @@ use std::{future::ready, time::Duration};
 
 use quorate::{
     Client, Code,
-    jobs::Job,
+    jobs::{Job, JobRate, Limits},
     streams::{Contract, IfWaiting, NewRecord},
     testing::Server,
     txn,
@@ -58,6 +58,24 @@ async fn a_test_skips_the_snooze_of_a_key() {
     assert_eq!(server.skip_waits(&shop).await.unwrap(), 1);
     let fail = |_: Job| ready(Err::<(), _>("it has run"));
     assert_eq!(server.workers().with(worker(), fail).run_until_idle().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_test_waits_for_the_jobs_behind_a_rate() {
+    let server = Server::start_binary(env!("CARGO_BIN_EXE_quorate")).unwrap();
+    let rate = JobRate::new(1, 1);
+    for limits in [Limits::new().rate(rate), Limits::new().key_rate(rate)] {
+        let shop = server.keyspace().await.unwrap();
+        let (hooks, senders) = (shop.stream("hooks"), shop.group("senders"));
+        hooks.create(&Contract::new().set("groups", ["senders"].as_slice())).await.unwrap();
+        senders.limit("hooks", limits).await.unwrap();
+        for _ in 0..3 {
+            hooks.append(NewRecord::new("17").key("acme")).await.unwrap();
+        }
+        let fail = |_: Job| ready(Err::<(), _>("it has run"));
+        let workers = server.workers().with(senders.worker(["hooks"]), fail);
+        assert_eq!(workers.run_until_idle().await.unwrap().len(), 3);
+    }
 }
 
 #[tokio::test]

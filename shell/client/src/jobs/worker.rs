@@ -18,7 +18,7 @@ pub(crate) type ErrorCallback = Arc<dyn Fn(&WorkerError) + Send + Sync>;
 #[derive(Clone)]
 pub struct Worker {
     pub(crate) group: Group,
-    pub(super) streams: Vec<String>,
+    pub(crate) streams: Vec<String>,
     pub(super) member: String,
     pub(super) concurrency: usize,
     pub(super) lease: Duration,

@@ -8,22 +8,24 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures_util::FutureExt;
 
 use super::Server;
 use crate::{
-    Client, Error, Keyspace,
+    Applied, Client, Code, Error, Keyspace,
     api::runs::QUEUE_PREFIX,
     client::lock,
     jobs::{Handler, Job, JobName, JobState, Worker, WorkerError, boxed},
     streams::{DueTime, Group, Stream},
 };
 
-/// Interval at which [`Server::skip_waits`] checks that a record was appended.
+/// Interval at which [`Server::skip_waits`] checks that a record was appended, and a test's workers a rate.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Longest wait for the jobs that a rate holds back.
+const RATE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The reasons for a key's wait that [`Server::skip_waits`] ends.
 const KEY_WAITS: [&str; 2] = ["snooze", "breaker"];
 /// Longest wait of a run.
@@ -62,10 +64,12 @@ impl Workers {
     }
 
     /// Runs each worker until none has a ready job, also if handlers append jobs for each other. Returns the errors of
-    /// the jobs. A failed job waits for [`Server::skip_waits`], whatever its backoff.
+    /// the jobs. A failed job waits for [`Server::skip_waits`], whatever its backoff. The call waits for the jobs that a
+    /// rate holds back.
     ///
     /// # Errors
     /// As for [`Worker::run`], and if a worker's client has another endpoint than the test's node.
+    /// [`Code::DeadlineExceeded`] if a rate still holds back jobs after 30 s.
     ///
     /// # Panics
     /// If a handler has panicked, so that its assertions fail the test.
@@ -75,9 +79,11 @@ impl Workers {
                 format!("a worker of the test would take the jobs of {other}, which is not the test's node");
             return Err(Error::invalid(detail, "give the program a keyspace from `server.keyspace()`"));
         }
-        let (errors, has_worked) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(true)));
+        let (errors, has_worked) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
         let first_panic = Arc::new(Mutex::new(None::<Box<dyn Any + Send>>));
-        while has_worked.swap(false, Ordering::Relaxed) {
+        // A rate may free a job just after a round, so the last round follows the check of the rates.
+        let (mut is_last, mut held_since) = (false, None::<Instant>);
+        loop {
             for (worker, handler) in &self.all {
                 let (errors, on_error) = (Arc::clone(&errors), Arc::clone(&worker.on_error));
                 let worker = worker.clone().until_idle().backoff(|_| Duration::MAX).on_error(move |error| {
@@ -105,9 +111,39 @@ impl Workers {
                     resume_unwind(panic);
                 }
             }
+            if has_worked.swap(false, Ordering::Relaxed) {
+                is_last = false;
+            } else if is_last {
+                break;
+            } else if let Some(stream) = self.held_by_rate().await? {
+                if held_since.get_or_insert_with(Instant::now).elapsed() >= RATE_WAIT_MAX {
+                    let detail = format!("a rate still holds back jobs of {stream} after {RATE_WAIT_MAX:?}");
+                    let next_step = "raise or unset rate and key_rate in the test";
+                    return Err(Error::new(Code::DeadlineExceeded, Applied::NotApplied, detail, next_step));
+                }
+                tokio::time::sleep(LOOK_EVERY).await;
+            } else {
+                is_last = true;
+            }
         }
         let errors = lock(&errors).clone();
         Ok(errors)
+    }
+
+    /// A stream of the workers in which jobs wait for a rate.
+    async fn held_by_rate(&self) -> Result<Option<String>, Error> {
+        for (worker, _) in &self.all {
+            for queue in worker.group.queues().await?.queues {
+                let is_held = queue.flow.is_some_and(|flow| match flow.blocked {
+                    Some(setting) => setting == "rate",
+                    None => flow.keys.contains_key("rate"),
+                });
+                if is_held && queue.waiting > 0 && worker.streams.contains(&queue.stream) {
+                    return Ok(Some(queue.stream));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// It could be that of a production cluster.
