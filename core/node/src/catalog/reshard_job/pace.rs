@@ -20,7 +20,8 @@ const SHORTER_PERCENT: u64 = 75;
 /// Time of the pause beside the last pass, in milliseconds: the freeze, the close and the switch, on a local network.
 pub(super) const PHASES_MS: u64 = 100;
 /// For each level but the highest, the memory of a sender's notes from which it is too slow, in percent of the limit.
-const NOTES_PERCENT_MAX: [u64; Pace::WRITE_DELAYS_MS.len() - 1] = [25, 50, 70, 75, 80, 85];
+/// Full speed at most halves the rest of a pass, so an earlier end of the yielding would save little memory.
+const NOTES_PERCENT_MAX: [u64; Pace::WRITE_DELAYS_MS.len() - 1] = [50, 60, 70, 75, 80, 85];
 
 /// The failure for a pause that `does` take too long.
 pub(super) fn beyond_pause_max(name: &str, does: &str, most_ms: u64) -> Problem {
