@@ -2,9 +2,14 @@
 
 use keyspace::{Query, QueryAnswer};
 use node::{CatalogOp, ContractChange, Op, ReplyBody};
+use stream::Change;
 use types::{Contract, ErrorCode, Limits, NodeId};
 
-use super::{catalog::changes, keyspaces::call};
+use super::{
+    catalog::changes,
+    keyspaces::call,
+    streams::{append, change},
+};
 use crate::cluster::{Cluster, get, put};
 
 const MIB: u64 = 1 << 20;
@@ -72,6 +77,21 @@ fn old_versions_leave_the_disk_quota_to_the_live_keys() {
     });
     assert_eq!(refusal, Some((19, ErrorCode::QuotaExceeded)));
     cluster.call(leader, get("k")).expect("reads continue");
+}
+
+#[test]
+fn old_versions_give_way_to_appends_between_two_ticks() {
+    let (mut cluster, leader) = with_quota(20 * VALUE_BYTES as u64);
+    let create = Change::Create { stream: "s".into(), contract: Box::default() };
+    cluster.call(leader, change(create)).expect("it is created");
+    for _ in 0..15 {
+        cluster.call(leader, put("k", &"x".repeat(VALUE_BYTES))).expect("one key fits");
+    }
+    let began_ms = cluster.now.mono_ms;
+    for _ in 0..16 {
+        cluster.call(leader, append(VALUE_BYTES)).expect("the key and the records fit");
+    }
+    assert_eq!(cluster.now.mono_ms, began_ms, "no tick has helped");
 }
 
 #[test]

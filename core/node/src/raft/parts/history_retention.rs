@@ -49,7 +49,8 @@ pub(crate) struct HistoryRetention {
     proposed: Option<u64>,
     /// Whether the group was checked since the last tick.
     is_checked: bool,
-    /// The group's revision at the last check, if it has a disk quota. Writes can fill a quota between two ticks.
+    /// The group's applied index at the last check, if it has a disk quota. Writes can fill a quota between two ticks,
+    /// and appends to streams leave the revision as it is.
     quota_checked_at: Option<u64>,
     /// The last step that reclaimed, while compacted revisions are left.
     reclaiming: Option<ReclaimStep>,
@@ -79,12 +80,11 @@ impl HistoryRetention {
         };
         self.inherit_ages(context, replica)?;
 
+        let state = context.store.state(group_id);
         match self.proposed {
-            Some(index) if index > context.store.state(group_id).applied_index => return Ok(()),
+            Some(index) if index > state.applied_index => return Ok(()),
             Some(_) => self.proposed = None,
-            None if self.is_checked
-                && self.quota_checked_at.is_none_or(|at| at == context.store.state(group_id).revision) =>
-            {
+            None if self.is_checked && self.quota_checked_at.is_none_or(|at| at == state.applied_index) => {
                 return Ok(());
             }
             None => {}
@@ -93,9 +93,8 @@ impl HistoryRetention {
         let Some(keyspace) = context.directory.get(replica.name()) else { return Ok(()) };
         let history_ms = keyspace.contract.history_ttl_s.saturating_mul(1_000);
         types::planted!(let history_ms = crate::raft::planted::history_ms(context, history_ms));
-        let state = context.store.state(group_id);
         let quota = DiskQuota::of(context.store, &keyspace.contract, group_id);
-        self.quota_checked_at = quota.map(|_| state.revision);
+        self.quota_checked_at = quota.map(|_| state.applied_index);
         let old = self.old(now_ms, state.revision, history_ms);
         if context.room() < SpaceLevel::Freeing || !context.may_write(group_id, 0) {
             return Ok(());
