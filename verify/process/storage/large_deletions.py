@@ -26,13 +26,15 @@ SHAPES = [(12, 1_000, 1_000), (3_000, 1, 300)]
 DISK_MIB = 400
 # Most keys of a range on a full disk.
 RANGE_KEYS_MAX = 100_000
+# Such a range takes up to two seconds of processor time, so a busy machine can miss the default deadline.
+PATIENT = {"Quorate-Timeout-Ms": "60000"}
 
 
 def post(servers: Cluster, path: str, document: dict) -> dict:
     """Returns the result, or the refusal for lack of space. A node answers 429 while its memtable is full."""
 
     def admitted() -> dict | None:
-        status, _, body = servers.ask(0, "POST", f"/v1/keyspaces/default/{path}", json.dumps(document), timeout=60)
+        status, _, body = servers.ask(0, "POST", f"/v1/keyspaces/default/{path}", json.dumps(document), PATIENT, 65)
         assert status in (200, 429, 507), (status, body[:300])
         return None if status == 429 else json.loads(body)
 
