@@ -229,7 +229,12 @@ class Cluster(NodeApis):
         return {node: self.processes[node].pid for node in self.running()}
 
     def signal(self, node: int, which: int) -> None:
-        self.processes[node].send_signal(which)
+        """After SIGSTOP, waits until all threads have stopped. Until then, the node may still answer."""
+        process = self.processes[node]
+        process.send_signal(which)
+        if which == signal.SIGSTOP and process.returncode is None:
+            states = os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG
+            wait_until(f"the pause of node {node}", lambda: os.waitid(os.P_PID, process.pid, states), every=0.001)
 
     def kill(self, node: int) -> None:
         """Kills a node with SIGKILL, and waits until the process has exited."""
