@@ -20,8 +20,9 @@ from harness.ports import REDIS
 from interruptions import Interruption, Run, migrate
 from redis_sides import Server, Target, client, content
 
-# Runs a command whose four directories for undo files refuse even root.
-READ_ONLY = ["unshare", "-rm", "sh", "-c", 'mount -rt tmpfs none /var/tmp && cd /proc && exec "$@"', "-"]
+# Runs a command whose four directories for undo files refuse even root. The binary may lie in one of them.
+PROTECT = "mount --rbind /var/tmp /var/tmp && mount -o remount,bind,ro /var/tmp"
+READ_ONLY = ["unshare", "-rm", "sh", "-c", f'{PROTECT} && cd /proc && exec "$@"', "-"]
 READ_ONLY += ["env", "HOME=/proc", "TMPDIR=/proc"]
 
 
