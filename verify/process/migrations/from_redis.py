@@ -23,7 +23,7 @@ import harness
 from harness.cluster import Cluster, wait_until
 from harness.ports import REDIS, reserve_port
 from interruptions import Interruption
-from redis_sides import DATABASES, EXPIRY_STEP_S, Server, Target, client, short_info
+from redis_sides import DATABASES, EXPIRY_STEP_S, Server, Target, client, partial_if_released, short_info
 
 OLD, NEW, VALKEY = "redis-server-6.2", "redis-server-8.8", "valkey-server-9.1"
 # A request to Quorate after the first reads of keys. No request to Redis runs beside it.
@@ -114,7 +114,7 @@ def evictions(options: Namespace, folder: str, dice: Random) -> str:
     with started(options, folder, "--maxmemory-policy allkeys-random") as (source, target):
         for _ in range(60):
             offer([source], dice.choice(DATABASES), draw_commands(dice))
-        keys = target.migrate(source.port).expect().events[-1]["keys"]
+        keys = target.migrate(source.port, *partial_if_released(source)).expect().events[-1]["keys"]
         source.client.config_set("maxmemory", 1)
         wait_until("the evictions", lambda: not source.client.info("keyspace"))
         source.client.config_set("maxmemory", 0)
@@ -204,6 +204,8 @@ def new_features(options: Namespace, folder: str, _dice: Random) -> str:
         target.check_equal(source)
         for side in source, target:
             assert side.client.xautoclaim("jobs", "g", "bob", 86_400_000, justid=True) == [b"1-1"]
+        assert '"once"' in target.migrate(source.port, "--partial").expect().warnings
+        source.run("DEL once")
         source.run("HSET short f 1 g 2, HEXPIRE short 9000 FIELDS 1 f, SETRANGE string 15000000 end, SETBIT string 9 1")
         source.client.hset("long", mapping=dict.fromkeys(map(str, range(5000)), "x" * 100))
         hashes = {"short": ["f", "g"], "long": list(map(str, range(5000)))}
@@ -333,23 +335,23 @@ def one_source(servers: list[Server], port: int, target: Target, dice: Random, s
         "disconnection": lambda _: [server.client.client_kill_filter(_type="normal") for server in servers],
     }
     prefix = dice.choice(["", "", "app:"])
-    flag = f"--prefix={prefix}"
     offer(servers, 0, [["SET", "app:stays", 1]])
     for _ in range(3):
         for _ in range(dice.randrange(10, 50)):
             offer(servers, dice.choice(DATABASES) if len(servers) == 1 else 0, draw_commands(dice))
+        flags = [f"--prefix={prefix}", *partial_if_released(*servers, prefix=prefix)]
         name = dice.choice(list(actions))
         interruption = Interruption(actions[name], after_bytes=int(2 ** dice.uniform(11, 15)))
-        run = target.migrate(port, flag, interruption=interruption)
+        run = target.migrate(port, *flags, interruption=interruption)
         seen[name] += interruption.has_happened
-        (target.migrate(port, flag) if name == "kill" else run).expect()
+        (target.migrate(port, *flags) if name == "kill" else run).expect()
         target.check_equal(*servers, prefix=prefix)
     offer(servers, 0, [["SET", "{app:only}", 1], ["SAVE"], ["SET", "app:only", 1]])
-    assert target.migrate(port, flag).expect().events[-1]["written"] == (1 if prefix else 2)
+    assert target.migrate(port, *flags).expect().events[-1]["written"] == (1 if prefix else 2)
     next(server for server in servers if server.client.keys("app:only")).crash()
     await_cluster(servers)
     offer(servers, 0, [["SET", "app:stays", 1]])
-    target.check_undo(lambda: target.migrate(port, flag), *servers, prefix=prefix)
+    target.check_undo(lambda: target.migrate(port, *flags), *servers, prefix=prefix)
 
 
 def seeded(options: Namespace, folder: str, _dice: Random) -> str:

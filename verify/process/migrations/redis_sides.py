@@ -129,6 +129,19 @@ def content(port: int, prefix: str = "") -> dict[tuple[int, bytes], Any]:
     return found
 
 
+def partial_if_released(*servers: Server, prefix: str = "") -> list[str]:
+    """The flag `--partial` if XNACK has released a pending entry. Other sources must migrate without the flag."""
+    for server in servers:
+        for name in server.client.info("keyspace"):
+            with client(server.port, int(name[2:])) as database:
+                for key in database.scan_iter(f"{prefix}*", _type="stream"):
+                    for group in database.xinfo_groups(key):
+                        pending = database.xpending_range(key, group["name"], "-", "+", 10**6)
+                        if any(entry["time_since_delivered"] < 0 for entry in pending):
+                            return ["--partial"]
+    return []
+
+
 class Target:
     def __init__(self, binary: str, port: int) -> None:
         self.binary, self.port, self.client = binary, port, client(port)
