@@ -128,6 +128,8 @@ class Tab:
 
         with self.expecting(offline=True), self.page.route(f"{self.url}/v1/**", lose):
             submit.click()
+            # The dialog shows an earlier attempt's error until this attempt ends.
+            expect(submit).not_to_have_attribute("aria-busy", "true")
             expect(self.page.get_by_role("dialog")).to_contain_text("The change may have been applied")
 
     def log_in(self, token: str) -> None:
