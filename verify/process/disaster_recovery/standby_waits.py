@@ -17,7 +17,7 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import harness
 from disaster_recovery.region_cluster import EAST, WEST, RegionCluster
-from harness.held_reshards import OpenTransaction, in_pause, is_paused, job
+from harness.held_reshards import HOLD, KEYSPACE, OpenTransaction, in_pause, is_paused, job
 from harness.request_gate import RequestGate
 
 # A reshard and a restore give up after 10 s. The nodes would cancel the restore only after a minute.
@@ -88,6 +88,8 @@ def test(options: argparse.Namespace, folder: str, _dice: Random) -> str:
         assert not obstacles(cluster, "--without-standby")
         cluster.cli(*RESHARD, "--shards=2", "--without-standby", at=EAST)
 
+        # A restore into other shards refuses a keyspace with a stream that the backup lacks.
+        cluster.admin("DELETE", f"{KEYSPACE}/streams/{HOLD}")
         cluster.start(*LOST)
         check_restore(cluster, "restore", backup, "--keyspace=default", "--replace")
         assert cluster.cli("get", "key", at=EAST).strip() == "new"
