@@ -101,6 +101,7 @@ class Episode:
         self._trimmed: set[Partition] = set()
         # The ID and the generation of each group's only member.
         self._members: dict[str, tuple[Any, int]] = {}
+        self._has_subscribed = False
         # The events so far that some allowed differences depend on.
         self.events: set[str] = set()
 
@@ -173,6 +174,8 @@ class Episode:
                     yield from self._create({"Name": name})
                     for producer in self._producers:
                         yield from self._initialize(producer)
+                if name == self._topics[0]:
+                    yield from self._leave_recreated_topic()
             case 2:
                 wanted = {"Name": name, "Count": self._dice.randint(1, 3), "Assignments": None}
                 grown = yield Call("CreatePartitions", {"Topics": [wanted], "TimeoutMs": LONG_MS, **checks})
@@ -182,6 +185,15 @@ class Episode:
             case _:
                 change = {**self._settings()[0], "ConfigOperation": self._mostly(0, 1, 2)}
                 yield Call("IncrementalAlterConfigs", {"Resources": [{**resource, "Configs": [change]}], **checks})
+
+    def _leave_recreated_topic(self) -> Calls:
+        """Quorate removes the topic's subscribers. They leave Kafka's groups too, so that the episode can continue."""
+        self._note("recreated topic", self._has_subscribed)
+        self.events.add("removed subscriber")
+        while self._members:
+            group, (member, _) = self._members.popitem()
+            yield Call("LeaveGroup", {"GroupId": group, "MemberId": member, "Members": [{"MemberId": member}]})
+        self.events.discard("removed subscriber")
 
     def _inspect_topic(self) -> Calls:
         name, index = self._partition()
@@ -322,6 +334,7 @@ class Episode:
         if joined["ErrorCode"] == MEMBER_ID_REQUIRED:
             joined = yield Call("JoinGroup", {**request, **timeouts, "MemberId": joined["MemberId"]})
         if joined["ErrorCode"] == 0:
+            self._has_subscribed = True
             member, generation = self._members[group] = joined["MemberId"], joined["GenerationId"]
             sync = {"GroupId": group, "MemberId": member, "GenerationId": generation}
             sync |= {"ProtocolType": "consumer", "ProtocolName": "range"}
