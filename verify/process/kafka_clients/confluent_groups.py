@@ -159,6 +159,21 @@ def appearing_partitions_kip_848(brokers: Brokers) -> None:
     appearing_partitions(brokers, "appearing-kip-848", KIP_848)
 
 
+def silent_in_recreated_topic(brokers: Brokers) -> None:
+    """A fetch of offsets finds that a topic was created again. The group stores its member's removal at once."""
+    kafka, cluster, name = brokers.kafka, brokers.cluster, "silent-again"
+    kafka.create(name)
+    silent = {"heartbeat.interval.ms": 500_000, "session.timeout.ms": 600_000, "max.poll.interval.ms": 600_000}
+    with kafka.consumer(name, {**EAGER, **silent}) as member:
+        member.subscribe([name])
+        wait_until(f"{name}: an assignment", lambda: member.poll(0) is None and bool(member.assignment()), WAIT_S)
+        result(kafka.admin.delete_topics([name]))
+        kafka.create(name)
+        kafka.committed(name, name)
+        logged = f'the topic "{name}" was deleted and created again'
+        wait_until(logged, lambda: any(logged in cluster.log(node) for node in cluster.running()), WAIT_S)
+
+
 def assigned_in_recreated_topic(brokers: Brokers) -> None:
     """A consumer without a group reads all of a topic that is created again, whether it is longer or shorter."""
     kafka, name = brokers.kafka, "assigned-again"
@@ -237,4 +252,5 @@ def failover(brokers: Brokers) -> None:
 
 
 PARTS = [kip_848, pattern_and_new_partitions, eager, cooperative, static_member]
-PARTS += [appearing_partitions_eager, appearing_partitions_kip_848, assigned_in_recreated_topic]
+PARTS += [appearing_partitions_eager, appearing_partitions_kip_848, silent_in_recreated_topic]
+PARTS += [assigned_in_recreated_topic]

@@ -372,9 +372,14 @@ impl Group {
         }
     }
 
-    /// The state to store, if it has changed and no store runs.
+    /// Whether the state has changed, and no store runs.
+    pub fn needs_store(&self) -> bool {
+        self.storing.is_none() && self.unstored.changed
+    }
+
+    /// The state to store, if the group [needs a store](Group::needs_store).
     pub fn begin_store(&mut self) -> Option<(GroupSummary, Bytes)> {
-        if self.storing.is_some() || !self.unstored.changed {
+        if !self.needs_store() {
             return None;
         }
         let known = self.topics_to_store();

@@ -62,6 +62,9 @@ impl Slot {
         let live = state.as_mut().map_err(|failure| failure.clone())?;
         let result = action(live);
         live.deliver(&self.name);
+        if live.group.needs_store() {
+            self.wake.notify_one();
+        }
         Ok(result)
     }
 
