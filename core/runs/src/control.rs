@@ -10,7 +10,7 @@ use crate::ends::{End, finish};
 use crate::inspect::children_of;
 use crate::keys::{Part, RunKeys, in_state_before};
 use crate::limits::{self, check_function, check_name, check_size, invalid};
-use crate::queue::{remind, set_timer, stop_timer, wake, wakeup};
+use crate::queue::{queue_name, remind, set_timer, stop_timer, wake, wakeup};
 use crate::records::StepRecord;
 use crate::store::{Listing, page};
 use crate::{NULL, State, Step, StepKind, StepState, Store};
@@ -111,6 +111,14 @@ fn cancel_one(
         if may_end && run.header.version.is_none() {
             finish(draft, &mut run, End::Unwound)?;
         } else if run.header.is_interrupted() {
+            // After a denied transaction, the owner's job is in a backoff, so no worker would see the cancellation.
+            if may_end
+                && run.header.state == State::Running
+                && let Some(owner) = run.header.owner
+                && !draft.is_job_held(queue_name(&run.header.name.function), owner.offset)?
+            {
+                draft.push(wakeup(&run.header));
+            }
             wake(draft, &mut run);
         }
         draft.save(&mut run)?;

@@ -1,6 +1,7 @@
 //! Sleeps, signals, timeouts and cancellations.
 
 use runs::{State, StepKind, StepState, Verdict};
+use stream::JobAction;
 
 use crate::world::*;
 
@@ -121,6 +122,20 @@ fn a_cancellation_reaches_a_run_in_each_state() {
     world.pass(HOUR_MS);
     let (job, _) = world.begin("order");
     assert_eq!(world.leave(&job, ending(with(step(StepKind::Undo, "undo:a")))).ended, Some(State::Cancelled));
+}
+
+#[test]
+fn a_cancellation_wakes_a_running_run_only_if_no_worker_has_it() {
+    let (world, _) = begun();
+    assert!(done(runs::cancel(&world, "order", "1")).unwrap().0);
+    assert!(world.take("order").is_empty());
+
+    let (world, denied) = begun();
+    world.report(&denied, JobAction::Fail { error: "denied".to_owned(), delay_ms: Some(HOUR_MS) });
+    assert_eq!(done(runs::cancel(&world, "order", "1")).unwrap(), (true, State::Running));
+    let (job, reply) = world.begin("order");
+    assert!(reply.stopping);
+    assert_eq!(world.leave(&job, ending(raising("cancelled", None))).ended, Some(State::Cancelled));
 }
 
 #[test]
