@@ -158,7 +158,9 @@ func (r *Run) attempt(c stepCall) (text string, err error) {
 	}
 	// As for any job, only a fault of the step costs an attempt. A denied transaction has no effect, and awaits its grant.
 	isDenied := hasCode(err, ErrPermissionDenied)
-	if r.check() == nil && (isDenied && c.transaction != nil || held.afterError(err, "").action != actionFail) {
+	_, isRejected := errors.AsType[*rejection](err)
+	awaitsGrant := isDenied && !isRejected && c.transaction != nil
+	if r.check() == nil && (awaitsGrant || held.afterError(err, "").action != actionFail) {
 		r.leave(runExit{err: err})
 	}
 	if r.checkRunning(c.kind) == nil {
@@ -166,7 +168,7 @@ func (r *Run) attempt(c stepCall) (text string, err error) {
 	}
 	failure := ended("")
 	failure.Error, failure.AttemptsMax, failure.DelayMs = recordedText(err), c.attempts, c.backoffMs
-	if _, isRejected := errors.AsType[*rejection](err); isRejected || isDenied {
+	if isRejected || isDenied {
 		failure.AttemptsMax = 1
 	}
 	return r.conclude(failure)
