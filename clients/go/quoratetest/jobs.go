@@ -92,8 +92,13 @@ func heldByRate(t testing.TB, works []Work) string {
 		queues, err := work.Worker.Queues(t.Context())
 		check(t, err)
 		for _, queue := range queues {
-			if flow := queue.Flow; flow != nil && queue.Waiting > 0 &&
-				(flow.Blocked == quorate.WaitRate || flow.Blocked == "" && flow.Keys[quorate.WaitRate] > 0) {
+			flow := queue.Flow
+			if flow == nil || flow.Blocked != "" && flow.Blocked != quorate.WaitRate {
+				continue
+			}
+			// An empty bucket blocks the queue even if no job is ready. A due retry shows only in its key.
+			isReady := flow.Keys[quorate.WaitWorker] > 0 || queue.Waiting > 0 && (flow.Unlabelled > 0 || !flow.Fair)
+			if flow.Keys[quorate.WaitRate] > 0 || flow.Blocked == quorate.WaitRate && isReady {
 				return queue.Stream
 			}
 		}

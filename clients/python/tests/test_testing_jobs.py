@@ -65,6 +65,20 @@ def test_a_rate_is_awaited_or_named(
         send(2, "1/60m")
 
 
+def test_a_rate_is_not_blamed_for_a_paused_key(
+    quorate_keyspace: Keyspace, quorate_server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mails, mailers, sent = quorate_keyspace.stream("mails"), quorate_keyspace.group("mailers"), list[Job]()
+    mails.create({"groups": ["mailers"]})
+    mailers.limit("mails", rate="1/60m")
+    mailers.pause("mails", key="ann")
+    for key in ("ann", "bob"):
+        mails.append(NewRecord(key, key=key))
+    monkeypatch.setattr("quorate.testing.RATE_WAIT_S_MAX", 0)
+    quorate_server.run_until_idle((mailers.worker("mails"), sent.append))
+    assert [job.text for job in sent] == ["bob"]
+
+
 def test_the_keyspace_for_asyncio_works_in_each_event_loop(
     quorate_async_keyspace: AsyncKeyspace, quorate_server: Server
 ) -> None:

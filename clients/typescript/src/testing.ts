@@ -165,8 +165,10 @@ async function runUntilIdle(works: Prepared[], findHeld: () => Promise<string | 
 async function heldByRate(client: Client, sources: Source[]): Promise<string | undefined> {
   for (const { keyspace, group, streams } of sources) {
     for (const { stream, waiting, flow } of (await client.keyspace(keyspace).group(group).queues()).queues) {
-      const isHeld = flow?.blocked ? flow.blocked === 'rate' : flow?.keys.rate;
-      if (isHeld && waiting > 0 && streams.includes(stream)) return stream;
+      if (!flow || !streams.includes(stream) || (flow.blocked && flow.blocked !== 'rate')) continue;
+      // An empty bucket blocks the queue even if no job is ready. A due retry shows only in its key.
+      const isReady = flow.keys.worker || (waiting > 0 && (flow.unlabelled > 0 || !flow.fair));
+      if (flow.keys.rate || (flow.blocked && isReady)) return stream;
     }
   }
   return undefined;

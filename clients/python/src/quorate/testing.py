@@ -160,9 +160,10 @@ class Server:
         """Returns a stream of the workers in which jobs wait for a rate."""
         for worker in workers:
             for queue in self.client.keyspace(worker.group.keyspace.name).group(worker.group.name).queues().queues:
-                if (flow := queue.flow) and queue.stream in worker.streams and queue.waiting:
-                    is_held = flow.blocked == "rate" if flow.blocked else "rate" in flow.keys
-                    if is_held:
+                if (flow := queue.flow) and queue.stream in worker.streams and flow.blocked in (None, "rate"):
+                    # An empty bucket blocks the queue even if no job is ready. A due retry shows only in its key.
+                    is_ready = "worker" in flow.keys or (queue.waiting and (flow.unlabelled or not flow.fair))
+                    if "rate" in flow.keys or (flow.blocked and is_ready):
                         return queue.stream
         return None
 

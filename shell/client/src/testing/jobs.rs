@@ -134,11 +134,16 @@ impl Workers {
     async fn held_by_rate(&self) -> Result<Option<String>, Error> {
         for (worker, _) in &self.all {
             for queue in worker.group.queues().await?.queues {
-                let is_held = queue.flow.is_some_and(|flow| match flow.blocked {
-                    Some(setting) => setting == "rate",
+                let Some(flow) = &queue.flow else { continue };
+                // An empty bucket blocks the queue even if no job is ready. A due retry shows only in its key.
+                let is_ready = flow.keys.contains_key("worker")
+                    || (queue.waiting > 0 && (flow.unlabelled > 0 || !flow.settings.fair));
+                let is_held = match flow.blocked.as_deref() {
                     None => flow.keys.contains_key("rate"),
-                });
-                if is_held && queue.waiting > 0 && worker.streams.contains(&queue.stream) {
+                    Some("rate") => is_ready || flow.keys.contains_key("rate"),
+                    Some(_) => false,
+                };
+                if is_held && worker.streams.contains(&queue.stream) {
                     return Ok(Some(queue.stream));
                 }
             }
