@@ -14,8 +14,8 @@ import (
 
 const jobLeaseMax = 30 * time.Minute
 
-// Handler works on a job. A nil error finishes the job, and an error or a panic fails the attempt. The job's methods
-// give other results.
+// Handler works on a job. A nil error finishes the job, and an error or a panic fails the attempt.
+// [ErrPermissionDenied] rejects the job. The job's methods give other results.
 //
 // The context has the values of the context of [Worker.Run], but outlasts it. Its [context.Cause] matches [ErrFenced]
 // after a lost lease, [ErrDeadlineExceeded] at the time limit, and [ErrCancelled] after the grace period of a stop.

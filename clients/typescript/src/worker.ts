@@ -11,7 +11,10 @@ import { defaultMember, LEASE_MS, SOURCE, type Source, streamList } from './work
 
 const LEASE_MS_MAX = 30 * 60_000;
 
-/** A return finishes the job, and an exception fails the attempt. The job's methods give other results. */
+/**
+ * A return finishes the job, and an exception fails the attempt. A `PERMISSION_DENIED` error rejects the job. The job's
+ * methods give other results.
+ */
 export type Handler = (job: Job) => unknown;
 
 export interface WorkerOptions {

@@ -65,8 +65,8 @@ class Worker:
         until_idle: bool = False,
     ) -> None:
         """Runs up to `concurrency` handlers at once, until the worker is stopped. A return finishes the job, and an
-        exception or `sys.exit` fails the attempt. With `until_idle`, the run also ends once no job is ready and no
-        handler runs.
+        exception or `sys.exit` fails the attempt. A `PermissionDeniedError` rejects the job. With `until_idle`, the
+        run also ends once no job is ready and no handler runs.
 
         SIGINT, SIGTERM and SIGHUP stop the worker, unless `signals` is False, or no worker runs in the main thread.
         So does a cancellation. A second cancellation, or a further signal after a second, ends the grace period.
