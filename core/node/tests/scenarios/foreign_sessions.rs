@@ -108,7 +108,7 @@ fn reads_and_watches_are_served_and_lose_the_position() {
     }
 }
 
-/// A session that only read kept the group, so each of its causal reads needed the leader.
+/// With that group in its token, each causal read of a session that only reads would need the leader.
 #[test]
 fn a_causal_read_drops_an_unknown_group_and_then_needs_no_leader() {
     let mut cluster = Cluster::new(3, Limits::default());

@@ -136,7 +136,7 @@ fn a_lack_of_handles_is_no_damage_and_hides_none() {
     assert_eq!(fixture.pass(&mut mostly_lack_handles), [(file_name(GROUP, 1), block.position)]);
 }
 
-/// One failed read once listed an intact state file as damaged, for which the manual says to replace the disk.
+/// A report of damage makes an operator replace the disk, so one failed read must not cause it.
 #[test]
 fn one_failed_read_is_no_damage_but_a_lasting_failure_is() {
     for name in [STATE_FILE.to_owned(), file_name(GROUP, 1)] {
